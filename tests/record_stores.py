@@ -243,6 +243,34 @@ class RecordStoreContract:
         }.items():
             assert store.traces(text=text) == [each["trace_id"] for each in wanted], text
 
+    def test_lines_are_counted_by_time_level_and_exception(self, store: StoreUnderTest) -> None:
+        """A summary counts the lines that the same search lists."""
+        at_ms = store.at_ms // 5000 * 5000
+
+        def line(ago_ms: int, kind: str = "") -> dict[str, Any]:
+            thrown = {"attributes": {"exception.type": kind}, "severity": 17} if kind else {}
+            return {"time_us": (at_ms - ago_ms) * 1000, "body": "x", **thrown}
+
+        store.send_logs("a", line(5001, "Key"), line(5000), line(1, 'O"dd'), line(2), line(3, "Z"))
+        store.send_logs("b", line(0, "Key"), {"body": "other"})
+        self.settle()
+        found = store.ask(q.LogSummaryQuery, text="x -", step_ms=5000)
+        assert not found.points
+        found = store.ask(q.LogSummaryQuery, text="x", step_ms=5000, limit=2)
+        assert [(each.time_ms - at_ms, each.levels) for each in found.points] == [
+            (-10_000, {"error": 1}),
+            (-5000, {"error": 2, "info": 2}),
+            (0, {"error": 1}),
+        ]
+        assert [(each.type, each.lines, each.services) for each in found.exceptions] == [
+            ("Key", 2, ["a", "b"]),
+            ('O"dd', 1, ["a"]),
+            ("(other)", 1, ["a"]),
+        ]
+        first = found.exceptions[0]
+        assert (first.first_us, first.last_us) == ((at_ms - 5001) * 1000, at_ms * 1000)
+        assert len(store.ask(q.LogSummaryQuery, ["b"]).exceptions) == 1
+
     def test_the_lines_around_one_are_its_neighbours(self, store: StoreUnderTest) -> None:
         """Neighbours are found within one microsecond and across minutes, whatever the range."""
         early_us = (store.at_ms - 1_800_000) * 1000

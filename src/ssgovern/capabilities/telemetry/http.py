@@ -126,6 +126,11 @@ OPERATIONS = (
     ),
     _operation("getTrace", queries.TraceRange, "A trace with its logs", "traces/{trace}"),
     _operation("listLogs", queries.LogsQuery, f"Log lines, newest first{_ALL}"),
+    _operation(
+        "getLogSummary",
+        queries.LogSummaryQuery,
+        "Log lines over time and their exceptions by type; slice by slice as text/event-stream",
+    ),
     _operation("listMachines", queries.MachinesQuery, "Machines with their latest samples"),
     _operation("listRuntimes", queries.RuntimesQuery, "Instances with their latest samples"),
     _operation("getSampleSeries", queries.SampleSeriesQuery, "Samples over time"),

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import sys
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 
 import click
 
-from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
-from ssgovern.capabilities.telemetry.time_ranges import range_ms
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.streaming import (
+    SUMMARY,
+    Document,
+    SlicedSearch,
+    check_streamable,
+    joined,
+)
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import bytes_text, print_json, print_table, visible
@@ -21,6 +27,26 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 _NOTHING = "nothing in this namespace and range of time"
 _FIGURES = ("CALLS", "RATE", "ERRORS", "P50", "P99")
 
+_SEARCH_HELP = """\b
+SEARCH has words, phrases and field=value, all of which must match:
+  timeout redis           both words, anywhere and in any letter case
+  '"no stock left"'       a phrase
+  order_id=7781           a field with exactly this value
+  exception.type=KeyError service=stock
+"""
+_BAR_CHARS = 40
+
+
+def _joined_words(_context: click.Context, _option: object, words: tuple[str, ...]) -> str | None:
+    return " ".join(words) or None
+
+
+_text = click.argument("text", metavar="[SEARCH]...", nargs=-1, callback=_joined_words)
+_level = click.option(
+    "--level",
+    type=click.Choice(["debug", "info", "warning", "error", "fatal"], case_sensitive=False),
+    help="The lowest level.",
+)
 _since = click.option(
     "--since", metavar="TIME", help="As 15m, 24h, or RFC 3339.  [default: 15m; status: 24h]"
 )
@@ -45,15 +71,56 @@ def _query(target: Target, given: Mapping[str, object]) -> Document:
     return {"namespace": target.namespace} | {k: v for k, v in given.items() if v is not None}
 
 
+async def _pages(
+    registry: Registry, kind: str, query: Document, most: int | None = None
+) -> AsyncIterator[Document]:
+    """Yield the pages of a search, and show its progress on a terminal."""
+    # The node resolves the range, because this machine's clock may differ.
+    asked = {name: query[name] for name in ("namespace", "since", "until") if name in query}
+    whole = await _ask(registry, "logs", asked | {"limit": 1})
+    search, note = SlicedSearch(kind, query, (whole["since_ms"], whole["until_ms"]), most), ""
+    while not search.is_done:
+        if note:
+            click.echo(note, nl=False, err=True)
+        try:
+            page = await search.next_page(partial(_ask, registry, kind))
+        finally:
+            if note:
+                click.echo(f"\r{' ' * len(note)}\r", nl=False, err=True)
+        yield page
+        if sys.stderr.isatty():
+            note = f"searched {page['progress']:.0%}, back to {_time(page['next_until_ms'] * 1000)}"
+
+
+async def _answer(registry: Registry, kind: str, query: Document) -> Document:
+    """Return one answer. A scan goes slice by slice, so that no query runs into its time limit."""
+    most = None if kind == SUMMARY else query.get("limit", 100)
+    is_scan = query.get("text") and query.get("order") != "slowest"
+    if most is not None and not (is_scan and 0 < most < limits.TELEMETRY_RESULTS_MAX):
+        return await _ask(registry, kind, query)
+    found = None
+    async for page in _pages(registry, kind, query, most and most + 1):
+        found = joined(kind, found, page)
+    assert found is not None, "a range is never empty"
+    if most and (unlisted := found[kind][most:]):
+        next_us = max(each.get("time_us") or each["start_us"] for each in unlisted)
+        found |= {kind: found[kind][:most], "more": True, "next_until_ms": next_us // 1000 + 1}
+    return found
+
+
 async def _show(
     target: Target, kind: str, given: Mapping[str, object], show: Callable[[Document], None]
 ) -> None:
     async with connected(target) as registry:
-        answer = await _ask(registry, kind, _query(target, given))
+        answer = await _answer(registry, kind, _query(target, given))
     if target.json:
         print_json(answer)
         return
     show(answer)
+    _warn_if_incomplete(answer)
+
+
+def _warn_if_incomplete(answer: Document) -> None:
     if answer["more"]:
         way = "use --all" if answer.get("next_until_ms") else "raise its limit"
         click.echo(f"there are more results: narrow the query or {way}", err=True)
@@ -66,11 +133,10 @@ async def _show_all(
     """Print each page of a search as soon as it is found."""
     query = _query(target, given)
     check_streamable(query)
-    whole = range_ms(query.get("since", "15m"), query.get("until", ""), int(time.time() * 1000))
     gaps: list[str] = []
     is_empty = True
     async with connected(target) as registry:
-        async for page in search_pages(partial(_ask, registry, kind), kind, query, *whole):
+        async for page in _pages(registry, kind, query):
             if target.json:
                 print_json(page)
                 continue
@@ -142,7 +208,8 @@ async def topology(target: Target, /, **given: object) -> None:
     await _show(target, "topology", given, show)
 
 
-@click.command()
+@click.command(epilog=_SEARCH_HELP)
+@_text
 @_service
 @click.option("--failed", is_flag=True, help="Only failed spans.")
 @click.option("--min-ms", type=float, help="Only spans at least this long.")
@@ -153,7 +220,7 @@ async def topology(target: Target, /, **given: object) -> None:
 @_until
 @client_command
 async def traces(target: Target, /, *, is_all: bool, **given: object) -> None:
-    """List traces."""
+    """List traces, or those with a span that matches SEARCH."""
 
     def show(answer: Document) -> None:
         rows = [[e["trace_id"], _time(e["start_us"]), *_span(e, 0)] for e in answer["traces"]]
@@ -199,31 +266,103 @@ async def trace(target: Target, /, **given: object) -> None:
     await _show(target, "trace", given, show)
 
 
-@click.command()
-@click.argument("text", required=False)
+@click.command(epilog=_SEARCH_HELP)
+@_text
 @_service
+@_level
 @click.option(
-    "--level",
-    type=click.Choice(["debug", "info", "warning", "error", "fatal"], case_sensitive=False),
-    help="The lowest level.",
+    "-C",
+    "--context",
+    type=click.IntRange(1, 400),
+    metavar="LINES",
+    help="Also show this many lines of the same process before and after each line.",
 )
+@click.option("--histogram", is_flag=True, help="Count the lines over time instead.")
 @_limit
 @_all
 @_since
 @_until
 @client_command
-async def logs(target: Target, /, *, is_all: bool, **given: object) -> None:
-    """Show the newest log lines that contain TEXT."""
+async def logs(
+    target: Target, /, *, is_all: bool, histogram: bool, context: int | None, **given: object
+) -> None:
+    """Show the newest log lines that match SEARCH."""
+    if is_all + histogram + bool(context) > 1 or (histogram and given["limit"]):
+        raise click.UsageError(
+            "use only one of --all, --context and --histogram, which has no limit"
+        )
     if is_all:
         await _show_all(target, "logs", given, _print_logs)
+    elif histogram:
+        await _show(target, SUMMARY, given, _print_histogram)
+    elif context:
+        await _show_in_context(target, given, context)
     else:
         await _show(target, "logs", given, lambda answer: _print_logs(answer["logs"][::-1]))
 
 
-def _print_logs(lines: Sequence[Document]) -> None:
+async def _show_in_context(target: Target, given: Mapping[str, object], lines: int) -> None:
+    async with connected(target) as registry:
+        found = await _answer(registry, "logs", _query(target, given))
+        for hit in reversed(found["logs"]):
+            place = {name: hit[name] for name in ("service", "instance")}
+            place |= {"around_us": hit["time_us"], "around_id": hit["id"], "limit": 2 * lines + 1}
+            answer = await _ask(registry, "logs", _query(target, place))
+            if target.json:
+                print_json({**answer, "hit": hit["id"]})
+                continue
+            for line in reversed(answer["logs"]):
+                _print_logs([line], "> " if line["id"] == hit["id"] else "  ")
+            click.echo("--")
+    _warn_if_incomplete(found)
+
+
+def _print_logs(lines: Sequence[Document], mark: str = "") -> None:
     for line in lines:
-        head = f"{_time(line['time_us'])} {line['level']:<7} {line['service']}"
-        click.echo(visible(f"{head}: {line['body']}"))
+        head = f"{mark}{_time(line['time_us'])} {line['level']:<7} {line['service']}"
+        first, *rest = line["body"].split("\n")
+        rest += line["attributes"].get("exception.stacktrace", "").splitlines()
+        # Indent further lines, so that they cannot be taken for lines of another service.
+        for text in (f"{head}: {first}", *(f"    {each.expandtabs(4)}" for each in rest)):
+            click.echo(visible(text))
+
+
+def _print_histogram(answer: Document) -> None:
+    totals = [sum(each["levels"].values()) for each in answer["points"]]
+    rows = [
+        [
+            _time(each["time_ms"] * 1000)[:19],
+            str(total),
+            str(sum(each["levels"].get(level, 0) for level in ("error", "fatal"))),
+            "#" * -(-_BAR_CHARS * total // max(totals)),
+        ]
+        for each, total in zip(answer["points"], totals, strict=True)
+    ]
+    _table(("TIME", "LINES", "ERRORS", ""), rows)
+
+
+@click.command(epilog=_SEARCH_HELP)
+@_text
+@_service
+@_level
+@_since
+@_until
+@client_command
+async def exceptions(target: Target, /, **given: object) -> None:
+    """Count the exceptions in the log lines that match SEARCH, by type."""
+
+    def show(answer: Document) -> None:
+        rows = [
+            [
+                *(each["type"], str(each["lines"])),
+                *(_time(each[name])[:19] for name in ("first_us", "last_us")),
+                ", ".join(each["services"]),
+            ]
+            for each in answer["exceptions"]
+        ]
+        _table(("EXCEPTION", "LINES", "FIRST", "LAST", "SERVICES"), rows)
+
+    await _show(target, SUMMARY, given, show)
 
 
 @click.command()
@@ -255,4 +394,4 @@ async def status(target: Target, /, **given: object) -> None:
     await _show(target, "status", given, show)
 
 
-COMMANDS = [services, topology, traces, trace, logs, status]
+COMMANDS = [services, topology, traces, trace, logs, exceptions, status]

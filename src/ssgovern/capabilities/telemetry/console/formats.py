@@ -6,9 +6,11 @@ import math
 
 from ssgovern.api.http.console.rendering import Renderer, size, span
 from ssgovern.capabilities.telemetry.answers import CallFigures
-from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, around
+from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, PageAddress, around
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
+from ssgovern.capabilities.telemetry.log_text import without_colours
+from ssgovern.capabilities.telemetry.search import SearchTerm, terms_of
 
 NOTHING = "–"
 
@@ -76,6 +78,12 @@ def fitted(name: str, width: int) -> str:
     return name if len(name) <= most else f"{name[: most - 1 - tail]}…{name[-tail:]}"
 
 
+def narrowed(at: PageAddress, field: str, value: str) -> str:
+    """Return the URL of a page's search in logs, with one more condition on a field."""
+    text = " ".join(dict.fromkeys(map(str, [*terms_of(at.text("q")), SearchTerm(field, value)])))
+    return at.to("/logs", q=text, service=at.text("service"), level=at.text("level"))
+
+
 RATES = ChartUnit(rate, 0.1)
 SHARES = ChartUnit(percent, 0.01)
 FULL_SHARES = ChartUnit(percent, 1)
@@ -96,7 +104,10 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         key = f"telemetry_{kind}_{name}"
         return renderer.say(key) if key in TEXTS else name
 
-    formats = (rate, percent, duration, errors, cut, fitted, word, around)
+    formats = (
+        *(rate, percent, duration, errors, cut, fitted),
+        *(narrowed, without_colours, word, around),
+    )
     return {
         "tm": {
             "ranges_s": RANGES_S,

@@ -65,6 +65,8 @@ class PageVisit:
         self.sections: dict[str, Markup] = {}
         self.missing: dict[str, str] = {}
         """Why each collector is missing from an answer."""
+        self.is_unfinished = False
+        """Set if a search has more to do, so that the next view must not come from the cache."""
         self.shown: TimeWindow | None = None
         """The time range that `window` returned last."""
         self.covered: TimeWindow | None = None
@@ -176,17 +178,20 @@ class TelemetryPage(NamedTuple):
     async def _view(self, site: Site, call: ConsoleCall) -> View:
         address = PageAddress.of(call.path, call.names, call.query, self.ranges)
         rights = reach_of(site, call, self.action), call.who and call.who.credential
+        key = "telemetry", address, call.renderer.language, rights
 
         async def fill() -> View:
             visit = PageVisit(site, call, address)
             await self.fill(visit)
+            if visit.is_unfinished:
+                call.queries.forget(key)
             notice = call.renderer.piece("telemetry_missing", visit.missing)
             notice += call.renderer.piece("telemetry_bounds_fault", visit.address)
             return await self._view_of(visit, notice)
 
         is_long = address.range_s > RANGES_S["1h"]
         found = await call.queries.fetch(
-            ("telemetry", address, call.renderer.language, rights),
+            key,
             fill,
             fresh_s=self.fresh_s or (_FRESH_S_OF_LONG_RANGES if is_long else _FRESH_S),
         )

@@ -12,6 +12,7 @@ from ssgovern.capabilities.telemetry.console import (
     alarms,
     beside,
     changes,
+    logs,
     machines,
     records,
     service_calls,
@@ -62,8 +63,8 @@ def add(site: Site) -> None:
         "/logs": TelemetryPage(
             "logs",
             "logs",
-            ["found"],
-            records.fill_logs,
+            logs.SECTIONS,
+            logs.fill,
             _HOUR_FIRST,
             "telemetry-read",
             service_tab="logs",

@@ -1,4 +1,4 @@
-"""The pages of spans and logs: the search for traces, one trace, and the search in logs."""
+"""The pages of traces: their search and one trace. The page of logs shares their paging."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList
-from ssgovern.capabilities.telemetry.console.addresses import PageAddress
+from ssgovern.capabilities.telemetry.console.addresses import PageAddress, TimeWindow
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.scans import scanned
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
-from ssgovern.capabilities.telemetry.queries import LogsQuery, TraceQuery, TracesQuery
+from ssgovern.capabilities.telemetry.queries import TraceQuery, TracesQuery
 from ssgovern.errors import InvalidArgumentError
 
-LEVELS = ("", "info", "warning", "error")
 _SPANS_PER_PAGE = 200
 _SKIPPED_MAX = 900
 """The most log lines that a page can skip.
@@ -42,40 +42,27 @@ async def fill_traces(visit: PageVisit) -> None:
     at = visit.address
     order = at.choice("order", ("newest", "slowest"))
     filters: dict[str, Any] = {name: at.text(name) for name in ("route", "name", "peer")}
-    found = await visit.ask(
-        TracesQuery(
-            **_page_scope(visit),
-            **filters,
-            failed=bool(at.text("failed")),
-            min_ms=_milliseconds(at.text("min")),
-            order="newest" if order == "newest" else "slowest",
-        )
+    query = TracesQuery(
+        **page_scope(visit),
+        **filters,
+        text=at.text("q"),
+        failed=bool(at.text("failed")),
+        min_ms=_milliseconds(at.text("min")),
+        order="newest" if order == "newest" else "slowest",
     )
+    if query.text and order == "newest":
+        found, progress = await scanned(visit, query, window_of_page(visit))
+    else:
+        found, progress = await visit.ask(query), 1.0
     rows, older = found.traces, ""
     if order == "newest":
         rows = sorted(rows, key=lambda each: -each.start_us)
-        if found.more and found.next_until_ms:
+        if found.more and found.next_until_ms and progress == 1:
             # The next page, of older traces, must end at least 1 ms before this page ends.
             # Otherwise paging would get stuck if all traces on this page began in one millisecond.
             older = at.but(before=min(found.next_until_ms, found.until_ms - 1))
-    visit.show("found", "traces", rows, max((e.duration_us for e in rows), default=0) or 1, older)
-
-
-async def fill_logs(visit: PageVisit) -> None:
-    """Render one page of the log lines that match the search.
-
-    If the search text is a trace id, show that trace's lines.
-    """
-    at = visit.address
-    trace_id = trace_id_in(at.text("trace"))
-    if len(as_id := trace_id_in(at.text("q"))) == 32:
-        trace_id = as_id
-    filters: dict[str, Any] = {
-        "text": "" if len(as_id) == 32 else at.text("q"),
-        "level": at.choice("level", LEVELS),
-    }
-    found = await visit.ask(LogsQuery(**_page_scope(visit), **filters, trace_id=trace_id))
-    visit.show("found", "logs", *_page_of_lines(at, found))
+    longest_us = max((each.duration_us for each in rows), default=0) or 1
+    visit.show("found", "traces", rows, longest_us, older, progress)
 
 
 async def fill_trace(visit: PageVisit) -> None:
@@ -114,22 +101,28 @@ def _milliseconds(text: str) -> float:
     return min(float(found[1].replace(",", ".")) * (1000 if found[2] == "s" else 1), 1e9)
 
 
-def _page_scope(visit: PageVisit) -> dict[str, Any]:
-    """Return the query fields that say what a search covers, such as its time range.
+def window_of_page(visit: PageVisit) -> TimeWindow:
+    """Return the range that a search covers. On a later page, it ends at the parameter `before`."""
+    window = visit.window()
+    if before_ms := visit.address.number("before"):
+        return TimeWindow(min(window.since_ms, before_ms - 1), before_ms)
+    return window
+
+
+def page_scope(visit: PageVisit) -> dict[str, Any]:
+    """Return the query fields that say what a search covers.
 
     On a later page, the URL parameters `before` and `skip` say where the previous page ended.
     """
-    at, window = visit.address, visit.window()
-    if before_ms := at.number("before"):
-        window = window._replace(since_ms=min(window.since_ms, before_ms - 1), until_ms=before_ms)
+    at = visit.address
     return {
-        **visit.scope(window),
+        **visit.scope(window_of_page(visit)),
         **{name: at.text(name) for name in ("service", "instance", "lane", "version")},
         "limit": limits.CONSOLE_PAGE + at.number("skip", _SKIPPED_MAX),
     }
 
 
-def _page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLine], str]:
+def page_of_lines(at: PageAddress, found: LogLineList) -> tuple[Sequence[LogLine], str]:
     """Return the lines of this page, and the URL of the next one if there is one."""
     skipped = at.number("skip", _SKIPPED_MAX)
     end = skipped + _fitting(found.logs[skipped:], telemetry_limits.TELEMETRY_PAGE_TEXT_BYTES_MAX)

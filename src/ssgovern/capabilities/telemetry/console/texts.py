@@ -164,12 +164,6 @@ _TEXTS: dict[str, tuple[str, str]] = {
         "The SDK keeps a sample of traces, and failed and slow calls. Try a longer range.",
         "SDK 只保留抽样的链路，以及失败和缓慢的调用。请尝试更长的时间范围。",
     ),
-    "no_logs": ("No log lines match", "没有匹配的日志"),
-    "no_logs_text": (
-        "The SDK sends warnings and errors; others use OpenTelemetry. Try a longer range.",
-        "SDK 会发送警告和错误日志，其他程序使用 OpenTelemetry。请尝试更长的时间范围。",
-    ),
-    "find_text": ("Text in the line, or a trace id", "日志中的文本或链路 ID"),
     "level": ("Lowest level", "最低级别"),
     "all_levels": ("All levels", "全部级别"),
     "duration": ("Duration", "耗时"),
