@@ -33,7 +33,12 @@ from ssgovern.capabilities.consul.calls import (
 from ssgovern.capabilities.consul.locks import KeyState, KeyWrite
 from ssgovern.capabilities.consul.store import KeyStore, StoredKey, UnknownSessionError
 from ssgovern.capabilities.consul.transactions import WRITES, TransactionPlan, read_operations
-from ssgovern.errors import InvalidArgumentError, SsGovernError, UnavailableError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    SsGovernError,
+    UnavailableError,
+)
 
 
 class _KeyQuery(NamedTuple):
@@ -261,7 +266,10 @@ class KeyRoutes:
         return TRUE
 
     async def _transact(self, call: ConsulCall) -> Response:
-        operations = read_operations(call.request.body)
+        try:
+            operations = read_operations(call.request.body)
+        except LimitExceededError as error:
+            raise rejected(413, error.message) from None
         for each in operations:
             action = PUBLISH if each.verb in WRITES else READ
             if each.is_tree:

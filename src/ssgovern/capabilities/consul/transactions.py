@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.api.foreign.http import parse_json
+from ssgovern.capabilities.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.capabilities.consul import limits, locks
 from ssgovern.capabilities.consul.entries import index_of
 from ssgovern.capabilities.consul.fields import BodyFields, undecodable
@@ -88,6 +89,9 @@ def _operation(sent: BodyFields) -> KeyOperation:
         value = b64decode("".join(fields.get("value", str).splitlines()), validate=True)
     except ValueError:
         raise undecodable("Value must be in Base64") from None
+    if len(value) > (most := CONFIG_CONTENT_BYTES_MAX):
+        # OpenTofu looks for "too large", and then splits its state.
+        raise LimitExceededError(f"a value is too large ({len(value)} > {most} bytes)", limit=most)
     flags, index = fields.number("flags", _NUMBER_MAX), fields.number("index", _NUMBER_MAX)
     return KeyOperation(
         verb, fields.get("key", str), value, flags, index, fields.get("session", str)

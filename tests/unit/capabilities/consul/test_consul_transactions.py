@@ -99,3 +99,16 @@ def test_any_value_is_stored(tmp_path: Path) -> None:
         assert (await items.get("b.json")).type == "json"
 
     with_protocols(tmp_path, "consul", body)
+
+
+def test_an_oversized_value_is_rejected_in_consuls_words(tmp_path: Path) -> None:
+    """Clients recognise "too large", whether the value or the whole body exceeds its limit."""
+
+    async def body(served: Served) -> None:
+        for size_bytes in (600_000, 900_000):
+            answer = await served.http["consul"].put(
+                "/v1/txn", json=[op("set", "a", bytes(size_bytes))]
+            )
+            assert (answer.status_code, "too large" in answer.text) == (413, True)
+
+    with_protocols(tmp_path, "consul", body)

@@ -555,7 +555,8 @@ def _head_too_large() -> tuple[SsGovernError, int]:
 
 
 def _body_too_large(most: int) -> tuple[SsGovernError, int]:
-    return LimitExceededError(f"the body exceeds {most} bytes", limit=most), 413
+    # OpenTofu splits its state over Consul's keys only after an error with the words "too large".
+    return LimitExceededError(f"the body is too large: it exceeds {most} bytes", limit=most), 413
 
 
 def _too_many_at_once() -> tuple[SsGovernError, int]:
