@@ -19,7 +19,7 @@ from ssgovern.model import ServiceKey, valid_key
 PROVIDERS, CONSUMERS = "providers", "consumers"
 METADATA_GROUP, CONFIG_GROUP = "dubbo-metadata", "zookeeper-config"
 NESTED = "___"
-"""Stands for the `$` of a nested interface in a service's name, as Dubbo writes it for Nacos."""
+"""Stands for the `$` of a nested interface in our names, as Dubbo writes it for Nacos."""
 _OLD_RULES = "configurators", "routers"
 _ITEM_GROUPS = {"mapping": "mapping", "metadata": METADATA_GROUP}
 _OLD_MAPPING_GROUP = "dubbo2-mapping"
@@ -132,7 +132,10 @@ class Layout:
             group = _OLD_MAPPING_GROUP if rest[0] == "mapping" else rest[0]
             return self._item(group, "/".join(rest[1:]))
         if first in _ITEM_GROUPS:
-            return self._item(_ITEM_GROUPS[first], "/".join(rest))
+            name = "/".join(rest)
+            return self._item(
+                _ITEM_GROUPS[first], name.replace("$", NESTED) if first == "mapping" else name
+            )
         interface = unquote_plus(first)
         self.key(interface)
         if (

@@ -389,6 +389,9 @@ def test_the_mappings_of_dubbo_2_and_3_stay_apart(tmp_path: Path) -> None:
             client.create("/dubbo/mapping/a.B", b"shop")
             wait_until(lambda: client.get_children("/dubbo/config/mapping/a.B") == ["shop"])
             assert client.get("/dubbo/mapping/a.B")[0] == b"shop"
+            # Dubbo writes this name for a nested interface on the Nacos port.
+            site.run(site.sdk.configuration.publish("a.B___C", "cart", group="mapping"))
+            wait_until(lambda: client.exists("/dubbo/mapping/a.B$C") is not None)
 
     with_site(tmp_path, body)
 

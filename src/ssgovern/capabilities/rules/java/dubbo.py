@@ -110,9 +110,10 @@ def mapped_applications(mapping: bytes) -> set[str]:
     return {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
 
 
-def providers_of(subject: str) -> str:
-    """Return the service that holds the providers of `INTERFACE:VERSION:GROUP`."""
-    return f"providers:{subject.replace('$', '___')}"
+def sources_of(subject: str) -> tuple[str, str]:
+    """Return the mapping item and the providers' service of `INTERFACE:VERSION:GROUP`."""
+    escaped = subject.replace("$", "___")
+    return escaped.partition(":")[0], f"providers:{escaped}"
 
 
 def _encoded(version: str, **members: object) -> bytes:

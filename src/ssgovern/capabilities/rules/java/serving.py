@@ -132,11 +132,13 @@ class JavaItems:
 
     async def _application(self, item: JavaItem) -> str:
         """Return the only application that offers an item's interface, or ""."""
-        key = ServiceKey(item.namespace, dubbo.MAPPING_GROUP, item.name.interface)
+        interface, service = dubbo.sources_of(item.name.subject)
+        if len(service) > limits.NAME_CHARS_MAX:
+            return ""
+        key = ServiceKey(item.namespace, dubbo.MAPPING_GROUP, interface)
         mapping = (await self._items(item, key)).present(bool)
         names = dubbo.mapped_applications(b"".join(v.content or b"" for _, v in mapping))
-        service = dubbo.providers_of(item.name.subject)
-        if not names and len(service) <= limits.NAME_CHARS_MAX:
+        if not names:
             # Providers that register only their interfaces write no mapping.
             key = ServiceKey(item.namespace, DEFAULT_GROUP, service)
             new = DubboProviders(self._service_cache, key)

@@ -118,7 +118,7 @@ def test_without_a_mapping_the_providers_name_the_application(tmp_path: Path) ->
         assert "true => zone = a" in str(await dubbo.changed())
         await provide(2, "payments")
         assert await dubbo.changed() is None
-        await centre.publish("a.B$C", "orders", group="mapping")
+        await centre.publish("a.B___C", "orders", group="mapping")
         assert "true => zone = a" in str(await dubbo.changed())
         overlong = Listener(served, f"{'$' * 200}::.condition-router", "dubbo")
         assert (await overlong.get()).status_code == 404
