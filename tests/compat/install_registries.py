@@ -1,4 +1,4 @@
-"""Install the original servers of other registries in .compat/registries/."""
+"""Install the original servers of other registries, and OpenTofu, in .compat/registries/."""
 
 from __future__ import annotations
 
@@ -16,6 +16,10 @@ _COMMANDS = {
     "consul": (
         "micromamba",
         "micromamba create -q -y -p ./env --override-channels -c conda-forge consul=1.7.3",
+    ),
+    "opentofu": (
+        "micromamba",
+        "micromamba create -q -y -p ./env --override-channels -c conda-forge opentofu=1.11.5",
     ),
     "eureka": (
         "mvn",
@@ -38,9 +42,9 @@ def main() -> None:
         if has_registry(name):
             continue
         if not shutil.which(tool):
-            print(f"==> compat: leaving out the original {name} server: {tool} not found")
+            print(f"==> compat: leaving out {name}: {tool} not found")
             continue
-        print(f"==> compat: installing the original {name} server", flush=True)
+        print(f"==> compat: installing {name}", flush=True)
         target = REGISTRIES / name
         if target.exists():
             shutil.rmtree(target)

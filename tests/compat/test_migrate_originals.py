@@ -89,6 +89,31 @@ def test_a_service_moves_from_eureka(eureka: OldUser, node: NodeProcess, tmp_pat
     move_and_go_back(eureka, node, tmp_path)
 
 
+@pytest.mark.parametrize(("kind", "space"), [("eureka", "\N{OPEN BOX}"), ("consul", "%20")])
+def test_names_with_spaces_and_the_port_0_travel_both_ways(
+    kind: str,
+    space: str,
+    node: NodeProcess,
+    tmp_path: Path,
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each side sees its own spelling, and the copies are complete and can be removed."""
+    old = request.getfixturevalue(kind)
+    monkeypatch.setenv("CONSUL_HTTP_TOKEN", MANAGEMENT)
+    runs, only = BridgeRuns(old, node, f"odd-{kind}", tmp_path), ("--service", "odd*")
+    old.register("odd one", 0)
+    with ssgovern.blocking.connect(node.address, namespace=f"odd-{kind}") as sdk:
+        sdk.register(f"odd{space}two", host=HOST, port=1, weight=0)
+        with runs.running(*only):
+            runs.until(lambda: [(it.port, it.weight) for it in sdk.get(f"odd{space}one")], [(1, 0)])
+            runs.until(lambda: [it[:2] for it in old.seen("odd two")], [(0, True)])
+        assert "cannot" not in runs.printed()
+        assert runs.once(*only, "--remove-copies").returncode == 0
+        runs.until(lambda: old.seen("odd two"), [])
+    old.deregister("odd one", 0)
+
+
 def test_a_copy_in_eureka_follows_every_change_of_status(
     eureka: OldUser, node: NodeProcess, tmp_path: Path
 ) -> None:

@@ -143,6 +143,39 @@ def test_dubbo_finds_applications_and_obeys_a_rule(site: Site) -> None:
     reach([consumer], "20884")
 
 
+def test_dubbo_2_obeys_a_route_without_a_mapping(site: Site) -> None:
+    """Providers that register only their interface get the rules of their application."""
+    for port, version in ((20885, "v1"), (20886, "v2")):
+        labels = f"-Ddubbo.labels=application.version={version}"
+        site.provider("dubbo2", "3.0", port, ZOOKEEPER, labels)
+    consumer = site.consumer("dubbo2", "3.0", "routed-consumer", ZOOKEEPER)
+    reach([consumer], "20885 20886")
+    route = "{kind: route, service: echo, rules: [{to: {version: v2}}]}"
+    site.registry.configuration.publish("@echo/ssg-rules.route.yaml", route)
+    reach([consumer], "20886")
+    site.registry.configuration.delete("@echo/ssg-rules.route.yaml")
+    reach([consumer], "20885 20886")
+
+
+def test_dubbo_finds_applications_across_ports_and_beside_dubbo_2(site: Site) -> None:
+    """Dubbo 3 calls an application on both ports, and Dubbo 2.7 leaves its mapping alone."""
+    # Without this id, Dubbo 2.7.23 registers no revision, also with ZooKeeper.
+    by_application = f"{ZOOKEEPER}&registry-type=service&id=default"
+    site.start("dubbo2", "old-app", f"Echo provider old 4.0 20887 '{by_application}'")
+    wait_until(lambda: bool(site.registry.get("old")), seconds=START_S_MAX)
+    reach([site.consumer("dubbo2", "4.0", "old-app-consumer", by_application)], "20887")
+
+    options = "-Ddubbo.application.register-mode=instance"
+    only = "-Ddubbo.application.service-discovery.migration=FORCE_APPLICATION"
+    site.provider("dubbo3", "5.0", 20888, ZOOKEEPER, options)
+    site.provider("dubbo3", "5.0", 20889, NACOS, options)
+    # On the Nacos port, Dubbo ignores a nested interface's mapping if it appears later.
+    wait_until(lambda: len(site.registry.get("echo")) == 2, seconds=START_S_MAX)
+    urls = {"zookeeper-app-consumer": ZOOKEEPER, "nacos-app-consumer": NACOS}
+    reach([site.consumer("dubbo3", "5.0", *each, only) for each in urls.items()], "20888 20889")
+    assert site.registry.configuration.get("Echo___Ping", group="mapping").content == b"echo"
+
+
 def test_spring_registers_discovers_and_refreshes(site: Site) -> None:
     """Spring is an ordinary instance, and follows the SDK's instances and items."""
     publish = partial(site.registry.configuration.publish, group="zookeeper-config")
