@@ -17,7 +17,7 @@ service: orders
 rules:
 - name: too few
   when: {metric: instances, below: 2}
-  for: 30s
+  for: 0s
   level: critical
   tell: [ops, nobody]
   hint: <img src=x onerror=alert(1)> start another

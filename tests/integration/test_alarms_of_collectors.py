@@ -19,7 +19,8 @@ from waiting import wait_until
 
 import ssgovern
 from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.errors import PermissionDeniedError
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
+from ssgovern.wire.pb import telemetry_pb2 as pb
 
 pytestmark = pytest.mark.slow
 
@@ -32,6 +33,12 @@ rules:
 - {name: shed, auto: {alarm: busy, off-after: 0s}}
 - {name: manual, auto: {alarm: busy, off-after: 0s}, on: true}
 """
+
+
+async def ask_for(registry: ssgovern.Registry, operation: str, fields: bytes) -> object:
+    return await registry.capability("telemetry").ask(
+        operation, pb.AlarmsRequest(request_json=fields), pb.TelemetryQueryResponse, repeatable=True
+    )
 
 
 async def tokens_for(address: str, admin: str) -> list[str]:
@@ -47,6 +54,15 @@ async def tokens_for(address: str, admin: str) -> list[str]:
     async with ssgovern.connect(address, token=tokens[0]) as collector:
         with pytest.raises(PermissionDeniedError):
             await collector.configuration.publish("@a/ssg-rules.call.yaml", "")
+        for operation, fields in (
+            ("alarm_notices", b'{"kinds": ["publishes"], "shards": [-1]}'),
+            ("alarm_changes", b'{"namespace": "", "service": "a", "at_ms": 1800000000000}'),
+        ):
+            with pytest.raises(InvalidArgumentError):
+                await ask_for(collector, operation, fields)
+    async with ssgovern.connect(address, token=tokens[1]) as operator:
+        with pytest.raises(PermissionDeniedError):
+            await ask_for(operator, "alarm_notices", b'{"kinds": ["publishes"]}')
     return tokens
 
 

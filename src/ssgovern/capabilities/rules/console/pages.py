@@ -147,6 +147,7 @@ def _table(
         for name in (
             DocumentName(service, "limit"),
             DocumentName(service, "switch"),
+            DocumentName(service, "alarm"),
             DocumentName(EVERY_SERVICE, "lane", "new"),
         )
         if queries.may_edit(name)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -19,7 +19,8 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     RecentChange,
     WatchedRule,
 )
-from ssgovern.model import DEFAULT_NAMESPACE, ShardId
+from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
+from ssgovern.model import DEFAULT_NAMESPACE, SHARDS, ShardId
 
 COMMENT_CHARS_MAX = 200
 
@@ -87,8 +88,8 @@ class NoticesAsk(AlarmRecord):
     """A collector's request for the notices of some kinds."""
 
     kinds: list[str] = Field(default=[])
-    since_ms: int = 0
-    shards: list[ShardId] = Field(default=[])
+    since_ms: int = Field(default=0, ge=0, le=TIME_MS_MAX)
+    shards: list[Annotated[ShardId, Field(ge=0, lt=SHARDS)]] = Field(default=[], max_length=SHARDS)
     """Set when a node asks another node for the notices of these shards."""
 
 
@@ -102,9 +103,9 @@ class NoticeList(AlarmRecord):
 class ChangesAsk(AlarmRecord):
     """A collector's request for the changes before an alarm of a service."""
 
-    namespace: Name
+    namespace: Name = Field(min_length=1)
     service: Name
-    at_ms: int
+    at_ms: int = Field(ge=limits.ALARMS_CHANGES_MS, le=TIME_MS_MAX)
 
 
 class ChangeList(AlarmRecord):

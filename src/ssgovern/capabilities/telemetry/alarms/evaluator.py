@@ -228,7 +228,7 @@ class AlarmEvaluator:
             listed.sort(key=lambda each: not each.problem)
         ledger.rules = listed[: limits.ALARMS_RULES_LISTED_MAX]
         self._change_problems = []
-        await self._look_up(self._add_changes(ledger, last_id))
+        await self._look_up(self._add_changes(ledger, last_id, now_ms))
         await self._look_up(self._add_notices(ledger, rules, now_ms))
 
     async def _look_up(self, work: Awaitable[None]) -> None:
@@ -240,14 +240,15 @@ class AlarmEvaluator:
             why = error.message if isinstance(error, SsGovernError) else "the nodes are too slow"
             self._change_problems = [f"cannot list the changes: {why}"]
 
-    async def _add_changes(self, ledger: AlarmLedger, last_id: int) -> None:
+    async def _add_changes(self, ledger: AlarmLedger, last_id: int, now_ms: int) -> None:
+        # Look up to the present: an event's time lags behind, but `instances` is read live.
         found: dict[tuple[str, str], list[RecentChange]] = {}
         for event in ledger.events:
             is_new = event.id > last_id and event.id == event.episode
             if is_new and event.messages and event.service != EVERY:
                 place = event.namespace, event.service
                 if place not in found and len(found) < _EXPLAINED_MAX:
-                    found[place] = await self._cluster.changes_before(*place, event.time_ms)
+                    found[place] = await self._cluster.changes_before(*place, now_ms)
                 event.recent_changes = found.get(place, [])
 
     async def _add_notices(self, ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.console.template_globals import config_url
-from ssgovern.capabilities.configuration.item import CONFIG, Item
+from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.telemetry import limits
@@ -91,7 +91,7 @@ async def _of_shards(registry: RegistryService, wanted: bodies.NoticesAsk) -> li
         item.key.namespace
         for part in (parts if "publishes" in wanted.kinds else ())
         for item in part.topics.values()
-        if isinstance(item, Item) and item.published_at_ms >= wanted.since_ms
+        if item.published_at_ms >= wanted.since_ms
     }
     times = {"since_ms": wanted.since_ms, "until_ms": TIME_MS_MAX}
     for namespace in sorted(changed - {SYSTEM_NAMESPACE}):

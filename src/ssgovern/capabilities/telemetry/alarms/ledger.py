@@ -126,7 +126,7 @@ class AlarmEvent(AlarmFacts):
 class Notice(AlarmRecord):
     """A message that is not about an alarm. It is sent once for each `id`."""
 
-    id: str = Field(max_length=1_000)
+    id: str
     kind: str
     """`publishes`, `approvals` or `rollouts`: the word by which receivers subscribe."""
     namespace: str

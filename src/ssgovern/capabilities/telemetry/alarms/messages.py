@@ -91,6 +91,8 @@ class MessageDraft(NamedTuple):
         for change in entry.recent_changes:
             span = span_text(entry.fired_ms - change.time_ms, is_chinese)
             when = f"告警前 {span}" if is_chinese else f"{span} earlier"
+            if change.time_ms >= entry.fired_ms:
+                when = "几乎同时" if is_chinese else "at about the same time"
             what = ": ".join(filter(None, (change.service, change.text[is_chinese])))
             undo = self.link(change.path) or change.undo_command
             way_back = undo and f" | {'撤销' if is_chinese else 'undo'}: {undo}"

@@ -84,6 +84,22 @@ async def fill_charts(visit: PageVisit) -> None:
     visit.show("runtimes", "runtimes", rows, measures.RUNTIME_COLUMNS)
 
 
+async def charts_of_quantity(
+    visit: PageVisit, window: TimeWindow, quantity: str, service: str, machine: str
+) -> list[LineChart]:
+    """Return the chart of one quantity, of a machine or else of a service's instances."""
+    senders: Sequence[SampledMachine | SampledRuntime]
+    if machine:
+        scope = visit.scope(window) | {"machine": machine}
+        senders = (await visit.ask(MachinesQuery(**scope, top=1))).machines
+    else:
+        scope = visit.scope(window) | {"service": service}
+        senders = (await visit.ask(RuntimesQuery(**scope, top=_SENDERS_MAX))).runtimes
+    known = measures.OF_MACHINES if machine else measures.OF_RUNTIMES
+    shown = [each for each in known if (each.of or each.key) == quantity]
+    return (await _charts(visit, window, scope, _rows(senders, window, shown), shown))[0]
+
+
 def _rows(
     senders: Sequence[SampledMachine | SampledRuntime],
     window: TimeWindow,

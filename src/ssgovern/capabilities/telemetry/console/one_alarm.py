@@ -24,6 +24,7 @@ from ssgovern.capabilities.telemetry.console.charts import (
     TimeAxis,
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
+from ssgovern.capabilities.telemetry.console.machines import charts_of_quantity
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import Reach
@@ -68,11 +69,12 @@ async def _fill(visit: PageVisit) -> None:
     visit.show("facts", "alarm_facts", alarm, present, rule, words, may_silence)
     shown = bodies.AlarmHistory(events=events[:_EVENTS_SHOWN], more=len(events) > _EVENTS_SHOWN)
     visit.show("history", "alarm_history", shown, words)
-    if alarm.service == EVERY:
-        return
-    marks = await _show_changes(visit, alarm, window)
+    is_of_service = alarm.service != EVERY
+    marks = await _show_changes(visit, alarm, window) if is_of_service else []
     try:
-        visit.show("chart", "alarm_charts", await _charts(visit, alarm, window, marks), "")
+        charts = await _sample_charts(visit, alarm, window)
+        charts += await _call_charts(visit, alarm, window, marks) if is_of_service else []
+        visit.show("chart", "alarm_charts", charts, "")
     except SsGovernError as error:
         visit.show("chart", "alarm_charts", (), visit.call.renderer.fault(error))
 
@@ -91,11 +93,24 @@ async def _show_changes(visit: PageVisit, alarm: AlarmFacts, window: TimeWindow)
     return [each for each in marks_of(visit, found) if each.time_ms >= window.since_ms]
 
 
-async def _charts(
+async def _sample_charts(
+    visit: PageVisit, alarm: AlarmFacts, window: TimeWindow
+) -> list[LineChart]:
+    """Draw an alarm's metric, if it is one of a machine or of a service's processes."""
+    from ssgovern.capabilities.telemetry.alarms.readings import OF_MACHINES, OF_PROCESSES
+
+    machine = alarm.subject if alarm.on == "machine" else ""
+    if quantity := (OF_MACHINES if machine else OF_PROCESSES).get(alarm.metric):
+        return await charts_of_quantity(visit, window, quantity, alarm.service, machine)
+    return []
+
+
+async def _call_charts(
     visit: PageVisit, alarm: AlarmFacts, window: TimeWindow, marks: Sequence[ChartMark]
 ) -> list[LineChart]:
     """Draw the calls of an alarm's subject, the alarm's own metric first."""
-    by = alarm.on if alarm.on in ("route", "version", "instance") else ""
+    is_of_calls = alarm.metric in ("rate", "error-ratio", "p50", "p95", "p99")
+    by = alarm.on if is_of_calls and alarm.on in ("route", "version", "instance") else ""
     wanted: dict[str, Any] = {"service": alarm.service, "by": by, "top": _GROUPS_MAX}
     found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
     name = alarm.subject if by else ""
