@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
+import grpc
 import pytest
 from callees import HttpCallee, RpcCallee
 from processes import free_port
@@ -159,3 +160,23 @@ def test_grpc_follows_a_split_without_a_proxy(
         assert versions() == "v1 v2"
         split(v2=50, v3=50)
         wait_until(lambda: versions() == "v2 v3")
+
+
+def test_proxy_registers_its_program_and_applies_a_shared_limit(
+    site: Site, registry: ssgovern.blocking.Registry
+) -> None:
+    """gRPC passes the inbound port, the agent answers for the limit, and SIGTERM deregisters."""
+    site.apply("{kind: limit, service: tax, rules: [{rate: 2/h, burst: 2, shared: true}]}")
+    with ExitStack() as stack:
+        stack.callback((program := RpcCallee("tax", 200)).stop)
+        ports = ("--port", program.port, "--proxy-port", inbound := free_port())
+        proxy = site.start("proxy", "--service", "tax", "--listen-port", free_port(), *ports)
+        proxy.says("takes calls")
+        assert [each.port for each in registry.get("tax")] == [inbound]
+        channel = stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{inbound}"))
+        ask = channel.unary_unary("/shop.Tax/Get")
+        assert [ask(b"", timeout=60) for _ in range(2)] == [b"tax", b"tax"]
+        with pytest.raises(grpc.RpcError, match="RESOURCE_EXHAUSTED"):
+            ask(b"", timeout=60)
+        assert proxy.end() == 0
+    assert not registry.get("tax")
