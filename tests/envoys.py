@@ -15,7 +15,7 @@ import grpc
 from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
-from ssgovern.capabilities.proxy.xds.resources import ADS, Json, ResourceKey, keyed
+from ssgovern.capabilities.proxy.xds.resources import ADS, Json, ResourceKey, Resources, keyed
 from ssgovern.capabilities.proxy.xds.server import AdsServer
 
 T = TypeVar("T")
@@ -42,14 +42,14 @@ class Served:
 
     def load(self, **resources: Iterable[Json]) -> None:
         """Replace all resources (the arguments of `keyed`), and wait until they are in force."""
-        self.run(self._load(keyed(**resources)))
+        self.run(self.replace(keyed(**resources)))
 
     def admin(self, path: str, method: str = "GET") -> str:
         """Return the answer of Envoy's admin interface."""
         assert self.envoy is not None
         return self.run(self.envoy.admin(path, method))
 
-    async def _load(self, resources: dict[ResourceKey, Json]) -> None:
+    async def replace(self, resources: Resources) -> None:
         self.server.update({**dict.fromkeys(self._loaded), **resources})
         self._loaded = resources
         await self.server.wait_confirmed()

@@ -165,7 +165,7 @@ def test_grpc_follows_a_split_without_a_proxy(
 def test_proxy_registers_its_program_and_applies_a_shared_limit(
     site: Site, registry: ssgovern.blocking.Registry
 ) -> None:
-    """gRPC passes the inbound port, the agent answers for the limit, and SIGTERM deregisters."""
+    """gRPC passes the inbound port, under its limit, and SIGTERM deregisters."""
     site.apply("{kind: limit, service: tax, rules: [{rate: 2/h, burst: 2, shared: true}]}")
     with ExitStack() as stack:
         stack.callback((program := RpcCallee("tax", 200)).stop)

@@ -95,6 +95,24 @@ def test_a_new_instance_touches_only_its_service(steered: Steered) -> None:
     assert all("s7" in each for each in changed), changed
 
 
+def test_a_host_becomes_a_service_with_its_first_instance(steered: Steered) -> None:
+    """Until then the answer is that it is none, and nothing is compiled for it."""
+    site, envoy, steering, _ = steered
+
+    async def follow() -> None:
+        steering.follow("api.example", "host")
+        await steering.wait_for(lambda: steering.is_answered("api.example"))
+
+    envoy.run(follow())
+    assert "api.example" not in steering.callees
+    with ssgovern.blocking.connect(site.node.address) as registry:
+        registry.register("api.example", host="127.0.0.1", port=3)
+        wait_until(lambda: "127.0.0.1:3::" in envoy.admin("/clusters"))
+        state = steering.state_of("api.example")
+        assert state is not None
+        assert [each.port for each in state.instances] == [3]
+
+
 def test_a_rejection_is_the_followers_fault_until_the_rule_is_mended(steered: Steered) -> None:
     """`rules apply --wait` fails with Envoy's reason, and other services are not blamed."""
     site = steered[0]

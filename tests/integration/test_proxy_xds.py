@@ -13,6 +13,7 @@ from callees import HttpCallee
 from envoys import EXTENSIONS, RejectedError, Served, address, plain_listener, running_envoy
 from processes import free_port
 
+from ssgovern.capabilities.proxy.agent.sidecar_resources import outbound_resources
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json
 
 PORT = free_port()
@@ -98,3 +99,12 @@ def test_a_rejection_is_reported_and_the_last_routes_stay(envoy: Served) -> None
         load(envoy, {}, {"no_such_field": 1})
     assert httpx.get(f"http://127.0.0.1:{PORT}/", trust_env=False).status_code == 204
     load(envoy, {}, {"direct_response": {"status": 202}})
+
+
+def test_envoy_accepts_a_sidecars_table_with_outside_hosts(envoy: Served) -> None:
+    """Names that are no service share one virtual host, which leads to the resolving cluster."""
+    outside = ["api.example", "minio"]
+    resources = outbound_resources(free_port(), envoy.directory.learning_socket, [], {}, outside)
+    envoy.run(envoy.replace(resources))
+    assert '"minio:80"' in envoy.admin("/config_dump?resource=dynamic_route_configs")
+    assert "ssg-outside::" in envoy.admin("/clusters")
