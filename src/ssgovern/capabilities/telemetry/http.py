@@ -119,12 +119,14 @@ OPERATIONS = (
     _operation("getTopology", queries.TopologyQuery, "Which services call which, and how well"),
     _operation("getCallSeries", queries.CallSeriesQuery, "Rate, errors and percentiles over time"),
     _operation(
-        "getCallBreakdown", queries.BreakdownQuery, "Calls by route, lane, version or status"
+        "getCallBreakdown", queries.BreakdownQuery, "Calls by route, version, instance and more"
     ),
     _operation(
         "listTraces", queries.TracesQuery, f"Traces with a span that meets all conditions{_ALL}"
     ),
     _operation("getTrace", queries.TraceRange, "A trace with its logs", "traces/{trace}"),
+    _operation("getCallTree", queries.CallTreeQuery, "The calls that a route's requests cause"),
+    _operation("listSlowStatements", queries.StatementsQuery, "A database's slowest statements"),
     _operation("listLogs", queries.LogsQuery, f"Log lines, newest first{_ALL}"),
     _operation(
         "getLogSummary",

@@ -177,7 +177,9 @@ class StatementsQuery(TelemetryQuery[answers.StatementList]):
     action = "telemetry-read"
     answer = answers.StatementList
 
-    service: Name = Field(min_length=1, description="the database, as the topology names it")
+    service: Name = Field(
+        default="", description="the database; empty: any among the slowest calls of all kinds"
+    )
     caller: Name = Field(default="", description="empty: all")
     top: int = Field(default=20, ge=1, le=200, description="maximum number of results")
 
@@ -189,7 +191,7 @@ class CallTreeQuery(TelemetryQuery[answers.CallTree]):
     action = "telemetry-read"
     answer = answers.CallTree
 
-    service: Name = Field(min_length=1, description="the service that receives the requests")
+    service: Name = Field(default="", description="empty: all requests that begin a trace")
     route: Name = Field(default="", description="with or without its method; empty: all")
     limit: int = Field(default=200, ge=1, le=500, description="the most requests to add up")
 

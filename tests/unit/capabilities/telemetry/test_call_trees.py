@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import html
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, span, spans_of
+from telemetry import CLIENT, NOW_MS, SERVER, Stores, now_ms, span, spans_of
+from test_telemetry_pages import StoredTelemetry, Visitor
 
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.collector.span_reads import shape_of
+from ssgovern.capabilities.telemetry.console import folding
+from ssgovern.capabilities.telemetry.console.waterfall import waterfall
 
 AT_MS = NOW_MS - 60_000
 SQL = {"db.system": "mysql"}
@@ -93,3 +99,50 @@ def test_spans_that_are_their_own_ancestors_end(stores: Stores) -> None:
 def test_a_statement_loses_its_literals(statement: str, shape: str) -> None:
     """Calls that differ only in their values are one statement."""
     assert shape_of(statement) == shape
+
+
+def test_a_trace_is_folded_and_searched(stores: Stores) -> None:
+    """A folded row counts what it hides, and a match keeps its ancestors."""
+    root = _request(stores, stores, status={"code": 2})
+    rows = waterfall(stores.ask(q.TraceQuery(trace_id=root["trace_id"].hex())).spans)
+    [top] = folding.folded(rows, 1, "")
+    assert (top.hidden, top.hides_failure) == (10, True)
+    second = folding.folded(rows, 1, top.toggled)
+    assert [each.hidden for each in second] == [0, 5, 0, 0, 1]
+    assert folding.folded(rows, 1, second[0].toggled) == [top]
+    found = folding.found(rows, "DB.system=mysql orders", failed=False)
+    assert [each.is_match for each in found] == [False] * 4 + [True] * 3
+    assert len(folding.found(rows, "", failed=True)) == 3
+
+
+def test_pages_lead_to_the_tree_and_to_statements(
+    stores: Stores, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A database gets statements instead of rules, and senders' text stays text."""
+
+    async def send(_self: Any, _client: Any, question: bytes) -> bytes:
+        return stores.answer(question)
+
+    monkeypatch.setattr(StoredTelemetry, "send", send)
+    monkeypatch.setattr(limits, "TELEMETRY_PAGE_WAIT_MS", 60_000)
+    stores.now_ms = now_ms()
+    root = span(SERVER, {"http.route": "/<b>"}, ms=900, at_ms=stores.now_ms - 40_000)
+    below = {"trace_id": root["trace_id"], "parent_span_id": root["span_id"]}
+    below["links"] = [{"trace_id": b"\x07" * 16, "span_id": b"\x08" * 8}]
+    text = {"db.statement": "SELECT <b>"}
+    slow = span(CLIENT, SQL | text, ms=800, at_ms=stores.now_ms - 40_000, **below)
+    stores.send("traces", spans_of("web", root, slow))
+    visitor = Visitor(stores)
+
+    def follow(page: str, label: str) -> str:
+        [*_, link] = re.findall(rf'href="(/[^"]*)"[^>]*>{label}<', page)
+        return visitor.get(html.unescape(link))
+
+    tree = follow(visitor.page("/services/default/web"), "Call tree")
+    assert ("/&lt;b&gt;" in tree, "88.9%" in tree) == (True, True)
+    database = follow(tree, "mysql")
+    assert ("Statements are slow" in database, "Set a limit" in database) == (True, False)
+    trace = follow(database, "SELECT &lt;b&gt;")
+    assert re.search(rf"/traces/{'07' * 16}\?\S*span={'08' * 8}", trace)
+    assert "+1<" in follow(trace, "▾")
+    assert "SELECT" not in Visitor(stores, {"read": "*"}).page("/services/default/mysql")

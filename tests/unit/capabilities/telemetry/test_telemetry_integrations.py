@@ -230,6 +230,7 @@ def test_grafanas_requests_are_answered(stores: Stores, monkeypatch: pytest.Monk
     call = span(CLIENT, {"peer.service": "a/b"}, ms=1500, at_ms=at_ms, name="GET")
     ids = {"trace_id": call["trace_id"], "parent_span_id": call["span_id"]}
     served = span(at_ms=at_ms + 1, status={"code": 2}, events=[{"name": "exception"}], **ids)
+    served["links"] = [{"trace_id": b"\x01" * 16, "span_id": b"\x02" * 8}]
     stores.send("traces", spans_of("web", call) + spans_of("a/b", served), namespace="prod")
     site = Site()
 
@@ -250,7 +251,8 @@ def test_grafanas_requests_are_answered(stores: Stores, monkeypatch: pytest.Monk
     root, child = trace["spans"]
     assert (root["startTime"], root["duration"]) == (at_ms * 1000, 1_500_000)
     assert child["references"] == [
-        {"refType": "CHILD_OF", "traceID": trace["traceID"], "spanID": root["spanID"]}
+        {"refType": "CHILD_OF", "traceID": trace["traceID"], "spanID": root["spanID"]},
+        {"refType": "FOLLOWS_FROM", "traceID": "01" * 16, "spanID": "02" * 8},
     ]
     assert trace["processes"][child["processID"]]["serviceName"] == "a/b"
     assert {"key": "error", "type": "bool", "value": True} in child["tags"]

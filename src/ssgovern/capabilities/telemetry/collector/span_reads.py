@@ -66,8 +66,9 @@ def slowest_calls(
     for each in store.choose_spans(scope, choice, SLOWEST_CALLS):
         span = whole_span(each)
         text = span.attributes.get("db.query.text") or span.attributes.get("db.statement")
-        shape = shape_of(text) if text else span.name
-        found.append(summary_of(each).model_copy(update={"name": shape}))
+        if text or query.service:
+            shape = shape_of(text) if text else span.name
+            found.append(summary_of(each).model_copy(update={"name": shape}))
     return found
 
 
@@ -104,6 +105,7 @@ def sampled_requests(
         return (
             texts.get("ssg.kept", "sampled") == "sampled"
             and span.route != WAITING
+            and bool(query.service or not span.parent_id)
             and (query.route in ("", span.route, span.name) or own_method == method)
         )
 

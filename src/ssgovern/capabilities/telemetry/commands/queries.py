@@ -169,6 +169,12 @@ def _figures(each: Document) -> list[str]:
     return [str(each["calls"]), f"{each['rate']:.2f}/s", str(each["errors"]), *durations]
 
 
+def _note_sampling(figures: Sequence[Document]) -> None:
+    if count := sum(each.get("from_spans", False) for each in figures):
+        note = f"{count} of {len(figures)} counted from spans: unsampled calls may be missing"
+        click.echo(note, err=True)
+
+
 def _duration(us: float) -> str:
     return f"{us / 1e6:.2f} s" if us >= 1e6 else f"{us / 1000:.1f} ms"
 
@@ -187,6 +193,7 @@ async def services(target: Target, /, **given: object) -> None:
     def show(answer: Document) -> None:
         rows = [[each["service"], *_figures(each)] for each in answer["services"]]
         _table(("SERVICE", *_FIGURES), rows)
+        _note_sampling(answer["services"])
 
     await _show(target, "services", given, show)
 
@@ -204,6 +211,7 @@ async def topology(target: Target, /, **given: object) -> None:
     def show(answer: Document) -> None:
         rows = [[e["caller"] or "(unknown)", e["callee"], *_figures(e)] for e in answer["edges"]]
         _table(("CALLER", "CALLEE", *_FIGURES), rows)
+        _note_sampling(answer["edges"])
 
     await _show(target, "topology", given, show)
 
@@ -317,6 +325,87 @@ async def _show_in_context(target: Target, given: Mapping[str, object], lines: i
     _warn_if_incomplete(found)
 
 
+@click.command("call-tree")
+@click.argument("service")
+@click.argument("route", required=False)
+@click.option("--limit", type=int, help="The most requests to add up.  [default: 200]")
+@_since
+@_until
+@client_command
+async def call_tree(target: Target, /, **given: object) -> None:
+    """Show the calls that a route's requests cause, summed over sampled traces.
+
+    TIME is a hop's share of the requests' time, and OWN the part that no hop below it explains.
+
+    \b
+      ss-govern telemetry call-tree web 'POST /orders' --since 1h
+    """
+
+    def row(hop: Document) -> list[str]:
+        shares = ["queued" if hop["is_queued"] else f"{hop[e]:.1%}" for e in ("share", "own_share")]
+        return [
+            ". " * hop["depth"] + f"{hop['service']} {hop['route']}".strip(),
+            *(f"{hop['per_request']:g}", str(hop["errors"]), _duration(hop["mean_ms"] * 1000)),
+            *shares,
+        ]
+
+    def show(answer: Document) -> None:
+        heads = "HOP", "PER REQUEST", "ERRORS", "MEAN", "TIME", "OWN"
+        _table(heads, list(map(row, answer["hops"])))
+        click.echo(f"sampled requests: {answer['requests']}", err=True)
+
+    await _show(target, "call-tree", given, show)
+
+
+@click.command()
+@click.argument("service", metavar="DATABASE")
+@click.option("--caller", metavar="SERVICE", help="Only this service's statements.")
+@click.option("--top", type=int, help="Number of statements.  [default: 20]")
+@_since
+@_until
+@client_command
+async def statements(target: Target, /, **given: object) -> None:
+    """Show the statements among the slowest calls to a DATABASE, as `topology` names it."""
+
+    def show(answer: Document) -> None:
+        rows = [
+            [
+                *(_duration(each[name] * 1000) for name in ("max_ms", "mean_ms")),
+                *(str(each["calls"]), each["trace_id"], each["statement"]),
+            ]
+            for each in answer["statements"]
+        ]
+        _table(("SLOWEST", "MEAN", "CALLS", "TRACE", "STATEMENT"), rows)
+
+    await _show(target, "statements", given, show)
+
+
+@click.command()
+@click.argument("service")
+@click.option(
+    "--by",
+    type=click.Choice(["route", "version", "instance", "lane", "status"], case_sensitive=False),
+    default="route",
+    show_default=True,
+    help="By version and by instance, attempts that were retried count too.",
+)
+@_since
+@_until
+@client_command
+async def calls(target: Target, /, **given: object) -> None:
+    """Show the calls to a service by route, version or instance."""
+
+    def show(answer: Document) -> None:
+        rows = [
+            [f"{each['name'] or '(none)'} {each.get('version', '')}".strip(), *_figures(each)]
+            for each in answer["groups"]
+        ]
+        _table((str(given["by"]).upper(), *_FIGURES), rows)
+        _note_sampling(answer["groups"])
+
+    await _show(target, "breakdown", given, show)
+
+
 def _print_logs(lines: Sequence[Document], mark: str = "") -> None:
     for line in lines:
         head = f"{mark}{_time(line['time_us'])} {line['level']:<7} {line['service']}"
@@ -394,4 +483,15 @@ async def status(target: Target, /, **given: object) -> None:
     await _show(target, "status", given, show)
 
 
-COMMANDS = [services, topology, traces, trace, logs, exceptions, status]
+COMMANDS = [
+    services,
+    topology,
+    calls,
+    call_tree,
+    statements,
+    traces,
+    trace,
+    logs,
+    exceptions,
+    status,
+]

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
-from ssgovern.capabilities.telemetry.console import alarm_texts, frame_texts, log_texts
+from ssgovern.capabilities.telemetry.console import alarm_texts, frame_texts, log_texts, trace_texts
 from ssgovern.capabilities.telemetry.console.addresses import of_service, records_of
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
 from ssgovern.capability import LazyModule
@@ -22,7 +22,7 @@ else:
 CONSOLE = ConsoleExtension(
     "telemetry",
     pages=lambda: here.pages.add,
-    texts=TEXTS | frame_texts.TEXTS | log_texts.TEXTS | alarm_texts.TEXTS,
+    texts=TEXTS | trace_texts.TEXTS | frame_texts.TEXTS | log_texts.TEXTS | alarm_texts.TEXTS,
     package=__name__,
     template_globals=lambda: here.formats.template_globals,
     service_tabs=(

@@ -11,6 +11,7 @@ from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.console import (
     alarms,
     beside,
+    call_tree,
     changes,
     logs,
     machines,
@@ -59,6 +60,15 @@ def add(site: Site) -> None:
             ["facts", "spans", "span", "logs"],
             records.fill_trace,
             action="telemetry-read",
+        ),
+        "/call-tree": TelemetryPage(
+            "call_tree",
+            "traces",
+            ["routes", "tree"],
+            call_tree.fill,
+            _HOUR_FIRST,
+            "telemetry-read",
+            service_tab="traces",
         ),
         "/logs": TelemetryPage(
             "logs",

@@ -9,10 +9,12 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList
+from ssgovern.capabilities.telemetry.console import folding
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress, TimeWindow
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.scans import scanned
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import TraceQuery, TracesQuery
 from ssgovern.errors import InvalidArgumentError
 
@@ -79,16 +81,26 @@ async def fill_trace(visit: PageVisit) -> None:
         visit.show("spans", "no_spans")
         return
     total_us = max(each.end_us for each in rows) or 1
-    slowest = max(rows, key=lambda each: each.own_us)
+    slowest = max(rows, key=lambda each: (each.span.route != WAITING, each.own_us))
     failed = max((e for e in rows if e.span.failed), key=lambda each: each.depth, default=None)
-    chosen = next((each for each in rows if each.id == at.text("span")), failed or slowest)
-    first = rows.index(chosen) // _SPANS_PER_PAGE * _SPANS_PER_PAGE if at.text("span") else 0
-    first = at.number("first", len(rows) - 1) or first
+    named = (each for each in rows if at.text("span") in (each.id, each.span.span_id))
+    chosen = next(named, failed or slowest)
+    is_searched = bool(at.text("find") or at.text("failed"))
+    shown = (
+        folding.found(rows, at.text("find"), failed=bool(at.text("failed")))
+        if is_searched
+        else folding.folded(rows, at.number("levels"), at.text("fold"))
+    )
+    place = next((n for n, each in enumerate(shown) if each.row is chosen), 0) * bool(
+        at.text("span")
+    )
+    first = at.number("first", max(len(shown) - 1, 0)) or place - place % _SPANS_PER_PAGE
     services = list(dict.fromkeys(each.span.service for each in rows))
-    page = rows[first : first + _SPANS_PER_PAGE]
-    lines = await visit.rendered("span_rows", page, total_us, chosen, slowest, services)
+    page = shown[first : first + _SPANS_PER_PAGE]
+    lines = await visit.rendered("span_rows", page, total_us, chosen, slowest, services, first)
+    matches = sum(each.is_match for each in shown) if is_searched else None
     visit.show("facts", "trace_facts", trace, rows, total_us, slowest, failed, len(services))
-    visit.show("spans", "spans", lines, total_us, first, _SPANS_PER_PAGE, len(rows))
+    visit.show("spans", "spans", lines, total_us, first, _SPANS_PER_PAGE, len(shown), matches)
     visit.show("span", "span", chosen, trace.resources.get(chosen.span.resource, {}))
 
 

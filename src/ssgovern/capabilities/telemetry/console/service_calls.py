@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from ssgovern import limits
@@ -21,15 +22,19 @@ from ssgovern.capabilities.telemetry.console.charts import (
     TimeAxis,
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, service_in
+from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capabilities.telemetry.queries import (
     BreakdownQuery,
     CallSeriesQuery,
+    RuntimesQuery,
     SampleSeriesQuery,
+    StatementsQuery,
     TopologyQuery,
 )
+from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
 
-SECTIONS = ("advice", "cards", "charts", "versions", "routes", "neighbours")
+SECTIONS = ("advice", "cards", "statements", "charts", "versions", "routes", "neighbours")
 SPLITS = ("", "route", "version", "instance", "lane", "status")
 _NEIGHBOURS_MAX = 200
 _QUIET_MS = 60_000
@@ -44,9 +49,9 @@ def key_of(call: ConsoleCall) -> ServiceKey:
 
 
 def links(call: ConsoleCall) -> dict[str, object]:
-    """Return the template's values: the service, and the path of its rules."""
+    """Return the template's values: the service, its kind, and the path of its rules."""
     key = key_of(call)
-    return {"key": key, "rules": rules_url(key)}
+    return {"key": key, "rules": rules_url(key), "kind": kind_of_peer(key.service)}
 
 
 async def fill(visit: PageVisit) -> None:
@@ -72,16 +77,14 @@ async def fill(visit: PageVisit) -> None:
     waits_for = service.waits_for if service else ""
     quiet_ms = last_ms if window.until_ms - last_ms >= _QUIET_MS else 0
     rules = rules_url(key)
-    visit.show(
-        "advice",
-        "advice",
-        total,
-        bounds,
-        waits_for,
-        _worst_version(versions, bounds),
-        quiet_ms,
-        rules,
-    )
+    kind = service.calls.kind if service else "service"
+    is_open = bounds.is_failing(total) and await _has_open_breaker(visit, key.service, window)
+    worst, what = _worst_version(versions, bounds), (key, kind, is_open)
+    visit.show("advice", "advice", total, bounds, waits_for, worst, quiet_ms, rules, *what)
+    if kind == "database":
+        # A visitor who may not read traces still sees the figures.
+        with suppress(PermissionDeniedError):
+            visit.show("statements", "statements", await visit.ask(StatementsQuery(**calls)))
     visit.show("cards", "totals", total, bounds)
 
     # Calls are not counted by instance and route, or by instance and caller.
@@ -110,7 +113,7 @@ async def fill(visit: PageVisit) -> None:
         charts.append(axis.chart("refused", formats.RATES, {"": refused}))
     visit.show("charts", "service_charts", charts, splits, by, changed, key.service)
     routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
-    visit.show("routes", "routes", key.service, routes.groups, routes.more)
+    visit.show("routes", "routes", key.service, routes.groups, routes.more, kind)
 
 
 async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSeriesList]:
@@ -132,6 +135,14 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
             window = visit.shown = visit.covered = window._replace(since_ms=first_ms)
             found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
     return window, found
+
+
+async def _has_open_breaker(visit: PageVisit, service: str, window: TimeWindow) -> bool:
+    """Whether a caller's breaker for the service was open at the end of the range."""
+    end = window._replace(since_ms=window.until_ms - _QUIET_MS)
+    found = await visit.ask(RuntimesQuery(**visit.scope(end), name="process.breakers.open"))
+    samples = (sample for each in found.runtimes for sample in each.samples)
+    return any(each.value and each.labels == f"service={service}" for each in samples)
 
 
 def _worst_version(versions: Sequence[NamedCalls], bounds: CallBounds) -> str:
