@@ -115,6 +115,8 @@ async def _call_charts(
     found = await visit.ask(CallSeriesQuery(**visit.scope(window) | wanted))
     name = alarm.subject if by else ""
     points = [point for each in found.series if each.name == name for point in each.points]
+    # An interval whose reports are still arriving would look like a fall in the rate.
+    points = [each for each in points if each.time_ms + limits.ALARMS_LAG_MS < visit.now_ms]
     percentile = alarm.metric if alarm.metric in ("p50", "p95") else "p99"
     drawn: list[tuple[str, str, ChartUnit, Callable[[CallPoint], float]]] = [
         ("errors", "error-ratio", formats.SHARES, lambda each: each.errors / (each.calls or 1)),
