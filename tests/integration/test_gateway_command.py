@@ -178,6 +178,20 @@ def test_an_envoy_that_was_left_draining_is_replaced(site: Site, stack: ExitStac
     assert get(port) == (200, "v1")
 
 
+def test_an_entry_that_cannot_work_is_the_only_one_blamed(site: Site, stack: ExitStack) -> None:
+    """`rules apply --wait` fails for its document, and not for a later one beside it."""
+    register(site, stack, "open", "v1")
+    gateway = start_gateway(site, "partly", port := free_port()).says("serves")
+    stack.callback(gateway.end)
+    jwt = "{jwt: {issuer: me, audience: shop, jwks: 'file:keys.jwks'}}"
+    rule = f"{{match: {{path: /closed}}, forward: open, auth: {jwt}}}"
+    closed = f"{{kind: entry, service: partly, part: closed, rules: [{rule}]}}"
+    assert "--certificates" in site.apply(closed, code=1)
+    site.apply("{kind: entry, service: partly, rules: [{match: {path: /open}, forward: open}]}")
+    assert (get(port, "/closed")[0], get(port, "/open")[0]) == (503, 200)
+    assert "partly.entry.closed: " in site.run("rules followers partly")
+
+
 def is_open(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0

@@ -80,6 +80,7 @@ class ServiceSource:
             features=context.features,
         )
         self._is_known = False
+        self._fault = ""
         self._listed: tuple[Instance, ...] = ()
         self._list_usage: Usage | None = None
         self._view: TopicView[Instance] | None = None
@@ -108,7 +109,13 @@ class ServiceSource:
         `rejection` is the proxy's reason to reject the state; `fault` concerns only its rules.
         """
         if state.rules is self._feed.rules:
-            self._feed.confirm(rejection or fault)
+            # A fault that was there before does not keep other documents from working.
+            self._feed.confirm(
+                rejection or fault, blames_new=bool(rejection) or fault != self._fault
+            )
+            if fault and fault != self._fault:
+                self._context.announce(f"{self.key.service}: {fault}")
+            self._fault = fault
         if state.listed is self._listed and self._view is not None:
             rejected = Usage(0, rejection, self._view.position.revision)
             self._list_usage = rejected if rejection else UNVERSIONED

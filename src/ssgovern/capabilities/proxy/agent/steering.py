@@ -69,7 +69,6 @@ class _Followed:
     """The server's generation that holds `state`; 0 until it has been handed over."""
     pushed: set[ResourceKey] = field(default_factory=set)
     """The resources that its changes altered, until the proxy has accepted them."""
-    reported: str = ""
 
 
 class Steering:
@@ -325,11 +324,7 @@ class Steering:
             followed.pushed.intersection_update(rejections)
             key = min(followed.pushed, default=None)
             rejection = "" if key is None else f"the proxy rejected {key.name}: {rejections[key]}"
-            fault = "; ".join(followed.faults)
-            followed.source.confirm(followed.state, rejection, fault)
-            if fault and fault != followed.reported:
-                self._context.announce(f"{followed.source.key.service}: {fault}")
-            followed.reported = fault
+            followed.source.confirm(followed.state, rejection, "; ".join(followed.faults))
             if not rejection:
                 self._unconfirmed.remove(followed)
         self._context.registry.capability("rules").watches.send_reports()

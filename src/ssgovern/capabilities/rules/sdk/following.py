@@ -76,8 +76,9 @@ class RuleFeed:
         self._features = " ".join(KNOWN_FEATURES if features is None else features)
         self._verdict: str | None = ""
         """None between `defer` and `confirm`, and then the rejection."""
-        self._accepted: Mapping[str, ConfigVersion] = {}
-        """The versions in force when `confirm` was last called without a rejection."""
+        self._confirmed: Mapping[str, ConfigVersion] = {}
+        self._blamed: dict[str, int] = {}
+        """The items that the rejection concerns, each with its last accepted version."""
         self._client = CapabilityClient("config", registry)
         self._on_rules = on_rules
         self._labels = labels
@@ -121,11 +122,18 @@ class RuleFeed:
         """Acknowledge nothing until `confirm`. For an `on_rules` that applies the rules later."""
         self._verdict = None
 
-    def confirm(self, rejection: str = "") -> None:
-        """Acknowledge the versions in `rules`, or reject those that are new."""
-        self._verdict = rejection
+    def confirm(self, rejection: str = "", *, blames_new: bool = True) -> None:
+        """Acknowledge the versions in `rules`, or reject those that are new since the last call.
+
+        Without `blames_new`, the rejection concerns only the items that were rejected before.
+        """
         if not rejection:
-            self._accepted = self.versions
+            self._blamed.clear()
+        elif blames_new:
+            for name, version in self.versions.items():
+                if (before := self._confirmed.get(name)) is not version:
+                    self._blamed.setdefault(name, 0 if before is None else before.version)
+        self._verdict, self._confirmed = rejection, self.versions
         for follower in self._followers.values():
             follower.report(view.key.service for view in follower.views)
 
@@ -189,9 +197,8 @@ class RuleFeed:
     def _usage_of(self, name: str) -> Usage | None:
         if self.has_unapplied or not self.is_started or self._verdict is None:
             return None
-        if self._verdict:
-            accepted = self._accepted.get(name)
-            return Usage(0 if accepted is None else accepted.version, self._verdict)
+        if name in self._blamed:
+            return Usage(self._blamed[name], self._verdict)
         version, read = self.versions.get(name), self._read.get(name)
         if read is not None and read.skipped:
             return Usage(0, f"skipped {read.skipped[0]}")
