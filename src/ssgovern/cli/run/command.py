@@ -198,7 +198,7 @@ async def run(
         envoy=envoy,
         state_dir=state_dir,
     )
-    beside = ProgramProxy(choice, target, service, place, report.on_state_change)
+    beside = ProgramProxy(choice, target, service, place, report)
     registry = beside.registry
     presence = Presence(
         registry,
@@ -232,13 +232,12 @@ async def run(
                 missing = isinstance(error, FileNotFoundError)
                 return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
             async with reporter.watching(pid):
-                with report.while_needed():
-                    schedule = CheckSchedule(interval_s, failures)
-                    following = keep_registered(presence, service, readiness, schedule, announce)
-                    await first(following, program.ended.wait(), program.stop_requested.wait())
-                    if not program.ended.is_set():
-                        draining = presence.drain(timeout=wait_s, grace=grace_s)
-                        await first(draining, program.ended.wait(), program.stop_forced.wait())
-                        program.end()
-                        await program.ended.wait()
+                schedule = CheckSchedule(interval_s, failures)
+                following = keep_registered(presence, service, readiness, schedule, announce)
+                await first(following, program.ended.wait(), program.stop_requested.wait())
+                if not program.ended.is_set():
+                    draining = presence.drain(timeout=wait_s, grace=grace_s)
+                    await first(draining, program.ended.wait(), program.stop_forced.wait())
+                    program.end()
+                    await program.ended.wait()
     return program.code

@@ -9,7 +9,7 @@ import json
 import os
 import socket
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
@@ -17,11 +17,10 @@ from typing import TYPE_CHECKING, Any
 
 from ssgovern.capabilities.proxy.commands.options import agent_client, directory_for
 from ssgovern.capabilities.proxy.envoy.bootstrap import grpc_bootstrap
-from ssgovern.cli.connection import connected
+from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.options import Target
 from ssgovern.cli.run.lifetime import announcer, first
 from ssgovern.client.registering.presence import Place
-from ssgovern.client.registry import OnConnection
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import ServiceKey
 
@@ -52,7 +51,7 @@ class ProgramProxy:
         target: Target,
         service: str,
         place: Place,
-        on_connection: OnConnection,
+        report: ConnectionReport,
     ) -> None:
         if choice.proxy_port is not None and choice.proxy_port == choice.program_port:
             raise InvalidArgumentError("--proxy-port must differ from --port", field="proxy-port")
@@ -60,6 +59,7 @@ class ProgramProxy:
         """For the program's environment, once `running` has been entered."""
         self.agent: Agent | None = None
         self._choice = choice
+        self._report = report
         self._target = target
         self._place = place
         self._service = service
@@ -68,9 +68,9 @@ class ProgramProxy:
         self._directory = directory_for(choice.state_dir, place.get("host") or "", port)
         zone = place.get("zone") or ""
         self.registry = (
-            agent_client(target, self._directory, "ss-govern proxy", zone, on_connection)
+            agent_client(target, self._directory, "ss-govern proxy", zone, report.on_state_change)
             if self._is_wanted
-            else connected(target, on_connection)
+            else connected(target, report.on_state_change)
         )
 
     def __repr__(self) -> str:
@@ -86,10 +86,19 @@ class ProgramProxy:
     async def running(
         self, until: Callable[[], Coroutine[Any, Any, object]]
     ) -> AsyncIterator[None]:
-        """Run the agent. The block begins when Envoy serves, or when `until` returns."""
-        if not self._is_wanted:
-            yield
-            return
+        """Run the agent. The block begins when Envoy serves, or when `until` returns.
+
+        Lost connections are reported until the block ends.
+        """
+        with self._report.while_needed():
+            if not self._is_wanted:
+                yield
+                return
+            async with self._planned() as self.agent:
+                await first(self.agent.wait_serving(), self.agent.wait_failed(), until())
+                yield
+
+    def _planned(self) -> AbstractAsyncContextManager[Agent]:
         try:
             from ssgovern.capabilities.proxy.agent import beside
         except ModuleNotFoundError as error:
@@ -116,9 +125,7 @@ class ProgramProxy:
             if os.environ.get("GRPC_XDS_BOOTSTRAP"):
                 raise ConfigError("gRPC would read GRPC_XDS_BOOTSTRAP and ignore --xds: unset it")
         plan = beside.SidecarPlan(key, labels, ports, choice.has_xds, choice.envoy)
-        async with beside.agent_for(plan, self.registry, self._directory, announce) as self.agent:
-            await first(self.agent.wait_serving(), self.agent.wait_failed(), until())
-            yield
+        return beside.agent_for(plan, self.registry, self._directory, announce)
 
 
 def proxy_variables(port: int, environ: Mapping[str, str]) -> dict[str, str]:

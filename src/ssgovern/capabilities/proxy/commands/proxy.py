@@ -82,7 +82,7 @@ async def proxy(
         state_dir=state_dir,
     )
     place["group"] = target.group_name
-    beside = ProgramProxy(choice, target, service, place, report.on_state_change)
+    beside = ProgramProxy(choice, target, service, place, report)
     client: AbstractAsyncContextManager[object] = beside.registry
     if port is not None:
         parsed = None if check is None else parse_check(check, port)
@@ -100,12 +100,11 @@ async def proxy(
             agent = beside.agent
             assert agent is not None, "this command always has one"
             assert agent.envoy is not None, "this command always has one"
-            with report.while_needed():
-                if not stop.requested.is_set():
-                    announce(f"{service} can call through http://127.0.0.1:{listen_port}")
-                if isinstance(client, Presence):
-                    checking = keep_registered(client, service, readiness, _SCHEDULE, announce)
-                    await first(checking, agent.wait_failed(), stop.requested.wait())
-                    await first(client.drain(), stop.forced.wait())
-                await first(agent.wait_failed(), stop.requested.wait())
-                await first(agent.envoy.wait_idle(grace_s), stop.forced.wait())
+            if not stop.requested.is_set():
+                announce(f"{service} can call through http://127.0.0.1:{listen_port}")
+            if isinstance(client, Presence):
+                checking = keep_registered(client, service, readiness, _SCHEDULE, announce)
+                await first(checking, agent.wait_failed(), stop.requested.wait())
+                await first(client.drain(), stop.forced.wait())
+            await first(agent.wait_failed(), stop.requested.wait())
+            await first(agent.envoy.wait_idle(grace_s), stop.forced.wait())
