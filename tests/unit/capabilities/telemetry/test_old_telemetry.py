@@ -45,6 +45,9 @@ def test_a_collector_opens_what_an_older_version_wrote(archive: Path, tmp_path: 
             assert (span.service, span.name, span.failed) == ("web", "GET /o", True)
             assert span.attributes["error.type"] == "503"
             assert (line.level, line.body) == ("error", "订单 failed")
+        assert len(stores.ask(q.LogsQuery(since="3d", text="FAILED 订单")).logs) == 3
+        assert len(stores.ask(q.TracesQuery(since="3d", text="error.type=503 get")).traces) == 3
+        assert len(stores.ask(q.LogSummaryQuery(since="3d", text="host.name=box")).points) == 3
         machine, runtime = sorted(
             stores.ask(q.SampleSeriesQuery(since="30d", points=1000)).series,
             key=lambda each: each.service,

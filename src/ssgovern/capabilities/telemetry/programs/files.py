@@ -98,12 +98,18 @@ class LogFiles:
 
     def __init__(self, patterns: Sequence[str], announce: Callable[[str], None]) -> None:
         self._patterns = [os.path.abspath(os.path.expanduser(each)) for each in patterns]
+        self._unmatched, self._began_s = set(self._patterns), 0.0
         self._announce = announce
         self._announced: set[str] = set()
         self.followed: dict[tuple[int, int], FollowedFile] = {}
 
     def scan(self, now_s: float, *, is_first: bool = False) -> list[FollowedFile]:
         """Open the files that are new. Return the files that have gone, and are now closed."""
+        if is_first:
+            self._began_s = now_s
+        elif now_s - self._began_s > _LINGER_S:
+            while self._unmatched:
+                self.complain(f"no file matches {self._unmatched.pop()} yet: verify --log-file")
         for path, status in self._matches():
             key = status.st_dev, status.st_ino
             if key not in self.followed and status.st_size:
@@ -128,13 +134,18 @@ class LogFiles:
     def _matches(self) -> Iterator[tuple[str, os.stat_result]]:
         for pattern in self._patterns:
             for path in [pattern] if os.path.exists(pattern) else sorted(glob.glob(pattern)):
-                # A file may be rotated away at any moment.
-                with suppress(FileNotFoundError):
+                self._unmatched.discard(pattern)
+                try:
                     status = os.stat(path)
-                    if not stat.S_ISREG(status.st_mode):
-                        self.complain(f"{path} is not read, because it is not a regular file")
-                    elif not path.endswith(_ARCHIVES):
-                        yield path, status
+                except FileNotFoundError:
+                    continue  # A file may be rotated away at any moment.
+                except OSError as error:
+                    self.complain(f"cannot read {path}: {error.strerror}")
+                    continue
+                if not stat.S_ISREG(status.st_mode):
+                    self.complain(f"{path} is not read, because it is not a regular file")
+                elif not path.endswith(_ARCHIVES):
+                    yield path, status
 
     def complain(self, problem: str) -> None:
         """Announce a problem, unless it was announced before."""

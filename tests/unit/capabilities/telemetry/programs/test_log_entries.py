@@ -189,3 +189,13 @@ def test_copying_and_truncating_loses_and_repeats_nothing(folder: Folder) -> Non
     folder.add("3\n" * 50)
     assert folder.read() == "2\n" + "3\n" * 50
     assert folder.read() == ""
+
+
+def test_a_file_that_cannot_be_followed_is_named_once(tmp_path: Path) -> None:
+    """A mistyped pattern, a folder and a broken link are announced, and stop nothing."""
+    (tmp_path / "loop.log").symlink_to("loop.log")
+    said: list[str] = []
+    files = LogFiles([str(tmp_path / each) for each in ("typo", "", "*.log")], said.append)
+    for now_s in (0, 60, 120):
+        files.scan(now_s, is_first=not now_s)
+    assert [each.split()[0] for each in said] == [str(tmp_path), "cannot", "no"]
