@@ -109,4 +109,6 @@ def test_an_outage_leaves_past_latency_alone(stores: Stores, outage_ms: int) -> 
     for until in ("395s", ""):
         [series] = stores.ask(q.CallSeriesQuery(service="orders", until=until)).series
         assert series.points[0].p50_ms == pytest.approx(2, rel=0.03)
-    assert (series.total.calls, series.total.errors) == (130, 30)
+    orders = stores.ask(q.ServiceCallsQuery()).services[0]
+    for total in (series.total, orders):
+        assert (total.calls, total.errors, round(total.p50_ms)) == (130, 30, 2)

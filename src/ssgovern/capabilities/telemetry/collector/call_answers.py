@@ -7,7 +7,6 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.collector.histograms import (
-    CALLEES_FIRST,
     CALLERS_FIRST,
     NEARLY_ALL,
     calls_in,
@@ -44,12 +43,14 @@ class MergedCalls(NamedTuple):
 def service_fields(calls: MergedCalls, query: queries.ServiceCallsQuery) -> dict[str, Any]:
     """Return the fields of a `ServiceCallsList`."""
     names = {name for each in calls.tallies for name in (each.caller, each.callee)}
-    found = _services(calls, names)
+    found = _services(calls, names, query)
     return {"services": found[: query.top], "more": len(found) > query.top}
 
 
-def _services(calls: MergedCalls, names: Collection[str]) -> list[answers.ServiceCalls]:
-    received = grouped(calls.tallies, lambda each: each.callee)
+def _services(
+    calls: MergedCalls, names: Collection[str], query: queries.CallsQuery[Any]
+) -> list[answers.ServiceCalls]:
+    received = grouped(counted_once(calls.tallies, calls.step_s, query), lambda each: each.callee)
     reporting = {
         each.caller if CallView(each.view).is_callers else each.callee for each in calls.tallies
     }
@@ -58,7 +59,7 @@ def _services(calls: MergedCalls, names: Collection[str]) -> list[answers.Servic
             service=name,
             reports=name in reporting,
             kind="service" if name in reporting else kind_of_peer(name),
-            **calls.figures(one_view(received.get(name, ()), CALLEES_FIRST)),
+            **calls.figures(received.get(name, ())),
         )
         for name in names
         if name
@@ -86,7 +87,7 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
             _less(_edge(calls, pair, edges[pair], layers=query.layers), named.get(pair, ()))
             for pair in shown
         ],
-        "services": _services(calls, {name for pair in shown for name in pair}),
+        "services": _services(calls, {name for pair in shown for name in pair}, query),
         "more": len(order) > len(shown),
     }
 

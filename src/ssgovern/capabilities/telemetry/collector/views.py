@@ -18,7 +18,7 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
     one_view,
 )
 from ssgovern.capabilities.telemetry.ingest.batch import CallView
-from ssgovern.capabilities.telemetry.queries import EdgeQuery
+from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
 _WINDOWS = ((0,), (-1, 0), (0, 1), (-1, 0, 1))
@@ -27,7 +27,7 @@ _Counts = Mapping[tuple[int, int], int]
 
 
 def counted_once(
-    tallies: Sequence[CallTally], step_s: int, query: EdgeQuery[Any]
+    tallies: Sequence[CallTally], step_s: int, query: CallsQuery[Any]
 ) -> Iterator[CallTally]:
     """Yield the tallies that count each call once."""
     for some in grouped(tallies, lambda each: each.callee).values():
@@ -38,9 +38,11 @@ def counted_once(
 
 
 def _of_one_callee(
-    tallies: Sequence[CallTally], step_s: int, query: EdgeQuery[Any]
+    tallies: Sequence[CallTally], step_s: int, query: CallsQuery[Any]
 ) -> Iterator[CallTally]:
-    order = CALLERS_FIRST if query.caller or query.is_by_instance else CALLEES_FIRST
+    is_by_instance = isinstance(query, EdgeQuery) and query.is_by_instance
+    is_by_caller = isinstance(query, EdgeQuery) and bool(query.caller)
+    order = CALLERS_FIRST if is_by_instance or is_by_caller else CALLEES_FIRST
     views = [view for view in order if any(each.view == view for each in tallies)]
     calls, good, bad = (Counter[tuple[int, int]]() for _ in range(3))
     for each in tallies:
@@ -58,7 +60,7 @@ def _of_one_callee(
         if is_split and order is CALLEES_FIRST:
             # Failures that only callers see must not replace the callee's own latencies.
             of_good = _complete(good, step, views)
-        if is_split and (query.is_by_instance or query.counts_retried) and CallView.CALLER in views:
+        if is_split and (is_by_instance or query.counts_retried) and CallView.CALLER in views:
             # A crashed canary reports nothing, and has too few calls to decide the view.
             of_bad = _complete(bad, step, (of_bad, CallView.CALLER))
         yield from (each for each in some if each.view == (of_bad if each.errors else of_good))

@@ -58,7 +58,8 @@ def judged(graph: CallGraph, bounds: NamespaceBounds = _USUAL) -> dict[str, Judg
         # cannot affect the caller's p99.
         if own is None or edge.callee == edge.caller or not 0 < own.calls <= 100 * edge.calls:
             continue
-        if edge.p99_ms >= _EXPLAINING_SHARE * own.p99_ms:
+        # A queue does not wait for its consumers.
+        if own.kind != "queue" and edge.p99_ms >= _EXPLAINING_SHARE * own.p99_ms:
             waits[edge.caller] = edge.callee
     found = {}
     for name, calls in received.items():

@@ -81,8 +81,8 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "dotted": ("subscribed, not called", "已订阅，未调用"),
     "incomplete": ("incomplete", "不完整"),
     "from_spans": (
-        "Counted from spans: unsampled calls are missing",
-        "按 span 统计：不含未采样的调用",
+        "Counted from spans: unsampled calls may be missing",
+        "按 span 统计：可能不含未采样的调用",
     ),
     "waits_for": ("waits for {service}", "等待 {service}"),
     "cut_edges": (
@@ -185,8 +185,8 @@ _TEXTS: dict[str, tuple[str, str]] = {
         "上报的时间与其他 span 不符，绘制时平移了 {time}。",
     ),
     "trace_cut": (
-        "This trace is too large: some spans or lines are left out.",
-        "链路过大：部分 span 或日志未显示。",
+        "This trace is too large: some spans or lines are left out. Failed spans are kept first.",
+        "链路过大：部分 span 或日志未显示。失败的 span 优先保留。",
     ),
     "no_spans": (
         "Only logs: the spans of this trace were not sampled.",

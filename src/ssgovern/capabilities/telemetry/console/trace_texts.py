@@ -6,6 +6,11 @@ _TEXTS = {
     "levels": ("Levels", "层级"),
     "fold": ("Fold", "折叠"),
     "unfold": ("Unfold", "展开"),
+    "unsampled": ("not sampled", "未采样"),
+    "unsampled_text": (
+        "Only failed and slow calls of this trace were kept. Raise trace_share for more traces.",
+        "此链路只保留了失败和缓慢的调用。提高 trace_share 可得到更多完整链路。",
+    ),
     "links": ("Linked to", "关联"),
     "call_tree": ("Call tree", "调用树"),
     "all_routes": ("All routes", "全部路由"),

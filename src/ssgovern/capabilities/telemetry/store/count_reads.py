@@ -32,8 +32,8 @@ _LOSSES_MAX = 200
 class CallTally(NamedTuple):
     """A latency histogram for one kind of call.
 
-    Two tallies can be added together if their first six fields are equal. For series and
-    breakdowns, failed calls have tallies of their own, except from older collectors.
+    Two tallies can be added together if their first six fields are equal. Failed calls have
+    tallies of their own, except from older collectors.
     """
 
     caller: str
@@ -96,7 +96,6 @@ def read_calls(
 ) -> tuple[ReadPlan, list[CallTally]]:
     """Return the histograms that answer a query."""
     points = query.points if isinstance(query, queries.CallSeriesQuery) else 0
-    is_edge = isinstance(query, queries.EdgeQuery)
     table = "attempt" if isinstance(query, queries.EdgeQuery) and query.is_by_instance else "call"
     with database.reading() as reader:
         plan, rows, names = _source(reader, f"{table}s", scope, points)
@@ -111,11 +110,11 @@ def read_calls(
                 where id in (select id from named) group by all),
             cells as (
                 select caller, callee, label, version, source, step, cell, sum(n)::bigint as n,
-                    sum(if(failed, n, 0))::bigint as errors, {is_edge} and failed as apart
+                    sum(if(failed, n, 0))::bigint as errors, failed
                 from summed join named using (id) group by all)
             select caller, callee, label, version, source, step, sum(errors)::bigint, list(cell),
                 list(n)
-            from cells group by caller, callee, label, version, source, step, apart"""
+            from cells group by caller, callee, label, version, source, step, failed"""
         return plan, [CallTally(*row) for row in fetch(reader, sql, names.values)]
 
 

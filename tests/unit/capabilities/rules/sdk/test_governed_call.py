@@ -207,6 +207,19 @@ def test_calls_attempts_and_requests_are_counted() -> None:
         ("web", "orders", "", "GET", 0, "", "", counts.CALLER_SIDE, {0: 1}),
     ]
     assert ruled.counts.drain() == []
+    assert ruled.counts.drain_attempts() == {
+        ("web", "orders", call.upstream.id, "v1", status_class): {-32: 1} for status_class in (5, 2)
+    }
+
+
+def test_attempts_name_a_bounded_number_of_instances() -> None:
+    """Further instances share a name and keep their version, and no attempt is lost."""
+    counted = counts.CallCounts()
+    for number in range(counts.ATTEMPT_SERIES_MAX + 5):
+        counted.add_attempt(("web", "orders", f"pod-{number}", "v2", 2), 1.0)
+    attempts = counted.drain_attempts()
+    assert len(attempts) == counts.ATTEMPT_SERIES_MAX + 1
+    assert attempts["web", "orders", counts.OTHER, "v2", 2] == {0: 5}
 
 
 @pytest.mark.parametrize(
