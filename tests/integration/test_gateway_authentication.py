@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import json
+import re
 import time
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator
@@ -18,6 +19,8 @@ from waiting import wait_until
 
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, CredentialWatcher
 from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.explaining import request_from
+from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import rules_for
 
@@ -216,7 +219,7 @@ def test_an_entry_that_cannot_be_read_or_compiled_answers_503(gateway: Gateway) 
 
 def test_odd_spellings_do_not_get_around_authentication(gateway: Gateway) -> None:
     """No spelling that a server may read as a guarded path reaches it through an open entry."""
-    gateway.load("""kind: entry
+    text = """kind: entry
 service: gateway
 hosts: shop.test
 rules:
@@ -226,7 +229,8 @@ rules:
 - {match: {path: "~^/keys/[0-9]+$"}, forward: web, auth: keys}
 - {match: {path: /actuator/*}, answer: {status: 404}}
 ---
-{kind: entry, service: gateway, part: rest, rules: [{forward: web}]}""")
+{kind: entry, service: gateway, part: rest, rules: [{forward: web}]}"""
+    gateway.load(text)
     paths = [
         "/admin/a",
         "//admin/a",
@@ -271,5 +275,13 @@ rules:
     passed += [each for each in hosts.split() if gateway.status("/me", {"host": each}) == 200]
     passed += ["HEAD"] * (gateway.status("/users/1/card", {"host": "shop.test"}, "HEAD") == 200)
     assert (passed, gateway.received) == ([], [])
-    for path in ("/open/a%20b", "/menu", "/a.css?b=c;d", "/users/1"):
+    plain = ["/open/a%20b", "/menu", "/a.css?b=c;d", "/users/1"]
+    for path in plain:
         assert gateway.call(path, {"host": "shop.test"}).seen["path"] == path
+
+    rules = rules_for("gateway", documents_of(text), 0)
+    for path in (each for each in (*paths, *plain) if "#" not in each and each[0] == "/"):
+        entrance = explain_entry(rules, "gateway", "shop.test", request_from(path=path))
+        told = " ".join(each.outcome for each in entrance.explanation.steps)
+        status = re.search("(?:answers|others get) ([0-9]+)|$", told)[1] or "200"
+        assert gateway.status(path, {"host": "shop.test"}) == int(status), path

@@ -9,6 +9,7 @@ from ssgovern.capability import Capability, LazyModule
 if TYPE_CHECKING:
     import ssgovern.capabilities.rules.checking.documents
     import ssgovern.capabilities.rules.commands.changing
+    import ssgovern.capabilities.rules.commands.consumers
     import ssgovern.capabilities.rules.commands.rules
     import ssgovern.capabilities.rules.console
     import ssgovern.capabilities.rules.http.operations
@@ -36,6 +37,10 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
             "rules": (
                 lambda: here.commands.rules.rules,
                 "Check, publish and explain traffic rules.",
+            ),
+            "consumers": (
+                lambda: here.commands.consumers.consumers,
+                "Make and revoke the API keys of a gateway's clients.",
             ),
             "switch": (lambda: here.commands.changing.switch, "Turn a service's switch on or off."),
         },

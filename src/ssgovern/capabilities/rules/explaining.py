@@ -104,13 +104,13 @@ def _explain(
         result = f"the caller gets {_instead(switch)}, and {service} is not called"
         return Explanation((*steps, ExplainedStep("switch", result, switch.id)), result)
     steps.append(ExplainedStep("switch", "none that is on matches"))
-    steps += _limit_steps("limit", "the caller", decision.caller_limits)
+    steps += limit_steps("limit", "the caller", decision.caller_limits)
     steps += _breaker_steps(decision.breakers)
     if instances is not None:
         steps.append(_members_step(decision, rules))
     steps += _route_steps(decision, are_known=instances is not None)
     steps += _call_steps(decision.call)
-    steps += _limit_steps("callee", service, decision.callee_limits)
+    steps += limit_steps("callee", service, decision.callee_limits)
     reached = _ids(each for way in decision.ways for each in way.instances)
     failing = sum(way.share for way in decision.ways if not way.instances)
     closed = [e for e in (*decision.caller_limits, *decision.callee_limits) if e.concurrency == 0]
@@ -139,7 +139,8 @@ def _lane_steps(decision: RuleDecision) -> Iterator[ExplainedStep]:
         yield ExplainedStep("lane", f"stays in {decision.lane}" if decision.lane else "none")
 
 
-def _limit_steps(step: str, place: str, rules: Sequence[model.LimitRule]) -> list[ExplainedStep]:
+def limit_steps(step: str, place: str, rules: Sequence[model.LimitRule]) -> list[ExplainedStep]:
+    """Explain the limits that apply at one place."""
     found = [ExplainedStep(step, f"{place} allows {_limit(rule)}", rule.id) for rule in rules]
     return found or [ExplainedStep(step, f"no limit at {place}")]
 

@@ -21,6 +21,7 @@ from ssgovern.capabilities.rules.checking.doubts import (
     empty_selections,
     selects_instances,
 )
+from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.checking.receivers import unknown_receivers
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
@@ -213,11 +214,29 @@ class RuleStore:
         instead: Iterable[RuleDocument] = (),
     ) -> Explanation:
         """Explain a call under the current rules, or as if `instead` had been published."""
-        documents = {each.name: each.document for each in await self.stored(service, EVERY_SERVICE)}
-        documents |= {DocumentName.of(each): each for each in instead}
-        rules = rules_for(service, filter(None, documents.values()), now_s)
+        rules = await self.in_force(service, now_s, instead)
         instances = await self._registry.get(service, group=self._group)
         return explain(rules, service, request, instances)
+
+    async def in_force(
+        self, service: str, now_s: float, instead: Iterable[RuleDocument] = ()
+    ) -> RuleSet:
+        """Return a service's rules, as they would be if `instead` had been published."""
+        documents = {each.name: each.document for each in await self.stored(service, EVERY_SERVICE)}
+        documents |= {DocumentName.of(each): each for each in instead}
+        return rules_for(service, filter(None, documents.values()), now_s)
+
+    async def exposed(self, documents: Sequence[RuleDocument], now_s: float) -> list[str]:
+        """Warn of open entries that reach what others guard, once `documents` are published."""
+        found: list[str] = []
+        for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
+            try:
+                entries = (await self.in_force(gateway, now_s, documents)).entries
+            except SsGovernError as error:
+                found.append(f"not compared with the other entries of {gateway}: {error.message}")
+            else:
+                found += (warning for _, warning in exposures(entries))
+        return found
 
     async def warnings(
         self, document: RuleDocument, now_s: float, may_read: Callable[[ServiceKey], bool]
@@ -227,6 +246,7 @@ class RuleStore:
         The warnings quote labels, so they cover instances only if the user may read the service.
         """
         found = [*doubts_of(document, now_s), *await unknown_receivers(self._registry, document)]
+        found += await self.exposed([document], now_s)
         key = ServiceKey(self._registry.namespace, self._group, document.service)
         if key.service == EVERY_SERVICE or not (
             selects_instances(document, now_s) and may_read(key)

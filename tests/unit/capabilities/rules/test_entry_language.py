@@ -7,6 +7,7 @@ import json
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
+from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.model import ALWAYS, Match, RuleSet
 from ssgovern.capabilities.rules.language.parsing import read_canonical
@@ -103,3 +104,36 @@ def test_an_entry_of_a_newer_release_is_closed_rather_than_skipped() -> None:
     assert whole is not None
     [closed] = RuleSet.of([whole], 0).entries
     assert (closed.hosts, closed.match, bool(closed.fault)) == (("shop.example.com",), ALWAYS, True)
+
+
+@pytest.mark.parametrize(
+    ("opened", "way"),
+    [
+        (
+            "{match: {path: /open/*}, forward: shop, strip: /open}",
+            "/open/admin/x to shop as /admin/x",
+        ),
+        ("{match: {path: '/v/{a}/*'}, forward: shop, rewrite: '/{a}/*'}", "/v/admin/x to shop"),
+        ("{forward: shop}", "passes /admin/x to shop"),
+        ("{match: {path: /open/*}, forward: shop}", ""),
+        ("{match: {path: /api/*}, forward: shop, strip: /api}", ""),
+        ("{match: {path: [/open/*, '!/open/admin/*']}, forward: shop, strip: /open}", ""),
+        ("{match: {path: /open/*}, forward: web, strip: /open}", ""),
+    ],
+)
+def test_an_open_entry_that_reaches_a_guarded_path_is_named(opened: str, way: str) -> None:
+    """The warning gives a request that gets around the guard."""
+    guarded = "{match: {path: /api/admin/*}, forward: shop, strip: /api, auth: keys}"
+    document = check_text(f"{HEAD}rules: [{guarded}, {opened}]").document
+    found = [warning for _, warning in exposures(RuleSet.of([document], 0).entries)]
+    assert [way in each for each in found] == [True] * bool(way)
+
+
+def test_a_guard_for_one_host_does_not_cover_another() -> None:
+    """Opening a part of what is guarded is no mistake, but opening it for other hosts is."""
+    parts = [
+        "hosts: a.test\nrules: [{match: {path: /pub/*}, forward: s}, {forward: s, auth: keys}]",
+        "part: rest\nrules: [{forward: s}]",
+    ]
+    entries = RuleSet.of((check_text(HEAD + each).document for each in parts), 0).entries
+    assert [entry.id for entry, _ in exposures(entries)] == ["gateway.entry.rest#1"]

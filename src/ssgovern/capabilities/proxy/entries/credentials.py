@@ -19,6 +19,9 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
 from ssgovern.capabilities.rules.language.model import JwtCheck, RuleSet
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.runtime.tasks import TaskGroup
@@ -205,7 +208,8 @@ class CredentialWatcher:
         for chain, key in pairs:
             name = str(chain.relative_to(self._directory))
             try:
-                found[name] = _certificate(chain, key, known.get(name))
+                if _is_for_servers(chain):
+                    found[name] = _certificate(chain, key, known.get(name))
             except OSError as error:
                 problems.append(f"{chain} and {key.name} are no usable pair: {error.strerror}")
                 found |= {name: known[name]} if name in known else {}
@@ -224,6 +228,19 @@ def _pairs(directory: Path) -> Iterator[tuple[Path, Path]]:
             if key is not None and chain.suffix in (".crt", ".pem", ".cer"):
                 chains[key] = chain
         yield from ((chain, key) for key, chain in chains.items())
+
+
+def _is_for_servers(chain: Path) -> bool:
+    """Return False for the certificate of a CA or of a client, which may be in the same folder."""
+    try:
+        extensions = x509.load_pem_x509_certificate(_read(chain)).extensions
+    except ValueError:
+        raise OSError(0, "the first is no certificate in PEM") from None
+    values = {type(each.value): each.value for each in extensions}
+    uses, purposes = values.get(x509.KeyUsage), values.get(x509.ExtendedKeyUsage)
+    if purposes is not None and ExtendedKeyUsageOID.SERVER_AUTH not in purposes:
+        return False
+    return x509.SubjectAlternativeName in values or not (uses and uses.key_cert_sign)
 
 
 def _certificate(chain: Path, key: Path, known: Certificate | None) -> Certificate:

@@ -16,7 +16,8 @@ from ssgovern.capabilities.rules.checking.doubts import (
     selects_instances,
 )
 from ssgovern.capabilities.rules.checking.receivers import unknown_receivers
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, EntryRule, RuleDocument
+from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.registry import Registry
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import Instance, ServiceKey
@@ -36,6 +37,7 @@ async def warnings_for(
         async with asyncio.timeout(_PATIENCE_S):
             for document in listed:
                 found += await unknown_receivers(registry, document)
+            found += await RuleStore(registry, group).exposed(listed, now_s)
             services = [each.key for each in await registry.services()]
             for document in listed:
                 found += await _mismatches(registry, group, document, services, now_s)
@@ -53,6 +55,10 @@ async def _mismatches(
     services: Sequence[ServiceKey],
     now_s: float,
 ) -> list[str]:
+    if document.kind == "entry":
+        named = (e.forward for e in document.rules if isinstance(e, EntryRule) and e.forward)
+        absent = dict.fromkeys(e for e in named if (group, e) not in (k[1:] for k in services))
+        return [_unknown(each, group, services) for each in absent]
     service, selects = document.service, selects_instances(document, now_s)
     if service != EVERY_SERVICE and (group, service) not in (each[1:] for each in services):
         # An outside host or a guarded block never has instances, so absence alone is no mistake.

@@ -48,7 +48,8 @@ _prune_option = click.option(
 )
 
 
-def _change_options(function: Callable[P, T]) -> Callable[P, T]:
+def change_options(function: Callable[P, T]) -> Callable[P, T]:
+    """Add --wait and --comment to a command."""
     function = click.option(
         "--wait",
         "wait_s",
@@ -160,7 +161,7 @@ Examples:
     "--as-release", "release", metavar="NAME", help="Publish all changes as one atomic release."
 )
 @audience_options
-@_change_options
+@change_options
 @client_command
 async def apply(
     target: Target,
@@ -265,7 +266,7 @@ def _warn_of_switches(before: StoredDocument | None, after: LocalDocument | None
 
 @click.command()
 @click.argument("documents", metavar="DOCUMENT...", nargs=-1, required=True)
-@_change_options
+@change_options
 @client_command
 async def delete(
     target: Target, documents: tuple[str, ...], comment: str, wait_s: float | None
@@ -285,7 +286,7 @@ async def delete(
 @click.command()
 @click.argument("document")
 @click.argument("version", type=click.IntRange(min=1))
-@_change_options
+@change_options
 @client_command
 async def restore(
     target: Target, document: str, version: int, comment: str, wait_s: float | None
@@ -309,7 +310,7 @@ Examples:
 @click.argument("service")
 @click.argument("name")
 @click.argument("state", type=click.Choice(["on", "off"], case_sensitive=False))
-@_change_options
+@change_options
 @client_command
 async def switch(
     target: Target, service: str, name: str, state: str, comment: str, wait_s: float | None

@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from importlib import import_module
 
 import click
 
 from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
 from ssgovern.capabilities.rules.checking.doubts import doubts_of
+from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.commands import changing
 from ssgovern.capabilities.rules.commands.advice import unknown_service
 from ssgovern.capabilities.rules.commands.files import read_documents, read_text
-from ssgovern.capabilities.rules.explaining import explain, request_from
+from ssgovern.capabilities.rules.explaining import Explanation, explain, request_from
+from ssgovern.capabilities.rules.explaining_entries import explain_entry, explain_forwarding
 from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.java.checking import left_out
 from ssgovern.capabilities.rules.java.sentinel import special_resources
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
 from ssgovern.capabilities.rules.language.proxies import gaps_in
+from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -44,6 +48,7 @@ Examples:
   ss-govern rules explain --from web --to orders --path /orders/17
   ss-govern rules restore orders.route 1        roll back
 """
+_GATEWAYS = ("spring-cloud-gateway", "zuul")
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 
 
@@ -67,13 +72,18 @@ def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int
     unshown = left_out((each.checked.document for each in found.values()), time.time())
     resources = list(special_resources(each.checked.document for each in found.values()))
     gaps = list(gaps_in(each.checked.document for each in found.values()))
+    documents = [each.checked.document for each in found.values()]
+    notes = {each.title: list(doubts_of(each, time.time())) for each in documents}
+    for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
+        for entry, warning in exposures(rules_for(gateway, documents, time.time()).entries):
+            notes[entry.document].append(warning)
     if as_json:
         rows = [
             {
                 "document": name.title,
                 "file": local.file,
                 "rules": len(local.checked.document.rules),
-                "notes": list(doubts_of(local.checked.document, time.time())),
+                "notes": notes[name.title],
             }
             for name, local in found.items()
         ]
@@ -94,7 +104,7 @@ def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int
     for name, local in found.items():
         count = counted(len(local.checked.document.rules), "rule")
         click.echo(visible(f"{local.file}: {name.title} is valid, {count}"))
-        for note in doubts_of(local.checked.document, time.time()):
+        for note in notes[name.title]:
             click.echo(f"  note: {visible(note)}")
     if java:
         click.echo("\n".join(visible(str(each)) for each in unshown) or "Java receives every rule.")
@@ -242,10 +252,14 @@ Examples:
   ss-govern rules explain --from web --to orders --path /orders/17 --header x-user=42
   ss-govern rules explain --to orders --rules rules/ --instance version=v1 --instance version=v2
   ss-govern rules explain --to orders --rules rules/ --live     as it would be after `apply`
+  ss-govern rules explain --from gateway --host shop.example.com --path /api/orders/17
 """,
 )
 @click.option("--from", "caller", default="", metavar="SERVICE", help="The calling service.")
-@click.option("--to", "service", required=True, metavar="SERVICE", help="The called service.")
+@click.option(
+    "--to", "service", default="", metavar="SERVICE", help="The called service; none for a gateway."
+)
+@click.option("--host", default="", help="The host that a request to a gateway names.")
 @click.option("--method", default="GET", show_default=True, help="HTTP method.")
 @click.option("--path", default="/", show_default=True, help="Path, with any query.")
 @click.option("--rpc", default="", metavar="SERVICE/METHOD", help="For gRPC, instead of a path.")
@@ -277,6 +291,7 @@ async def explain_call(
     target: Target,
     caller: str,
     service: str,
+    host: str,
     method: str,
     path: str,
     rpc: str,
@@ -289,7 +304,12 @@ async def explain_call(
     instances: tuple[str, ...],
 ) -> int:
     """Show how a call is decided: each step, its rule, and the instances that are left."""
-    check_service(service)
+    if not (service or caller) or (service and host):
+        raise click.UsageError(
+            "name the called service with --to; for a request from outside, write --from gateway "
+            "and --host instead"
+        )
+    check_service(service or caller)
     if instances and (live or not paths):
         raise click.UsageError("--instance needs --rules, without --live")
     request = request_from(
@@ -303,7 +323,11 @@ async def explain_call(
         lane=lane,
     )
     local = [each.checked.document for each in read_documents(paths).values()] if paths else []
-    if paths and not live:
+    if not service:
+        host = host or request.header("host") or ""
+        offline = _imagined(instances) if paths and not live else None
+        found = await _from_outside(target, host, request, local, offline)
+    elif paths and not live:
         in_force = rules_for(service, local, time.time())
         found = explain(in_force, service, request, _imagined(instances) or None)
     else:
@@ -322,6 +346,38 @@ async def explain_call(
     print_table(("STEP", "RULE", "INSTANCES", "OUTCOME"), rows)
     click.echo(f"Result: {visible(found.result)}.")
     return EXIT_OK
+
+
+async def _from_outside(
+    target: Target,
+    host: str,
+    request: PlainRequest,
+    local: Sequence[RuleDocument],
+    imagined: Sequence[Instance] | None,
+) -> Explanation:
+    """Explain a request to the gateway `request.caller`. With `imagined`, no server is asked."""
+    now_s, gateway = time.time(), request.caller
+    async with AsyncExitStack() as stack:
+        registry = await stack.enter_async_context(connected(target)) if imagined is None else None
+
+        async def rules_of(service: str) -> RuleSet:
+            if registry is None:
+                return rules_for(service, local, now_s)
+            return await RuleStore(registry, target.group_name).in_force(service, now_s, local)
+
+        if not (own := await rules_of(gateway)).entries:
+            raise NotFoundError(
+                f"{gateway} has no entries, so it exposes nothing; for a call that it makes, name "
+                "the called service with --to",
+                name=gateway,
+            )
+        entrance = explain_entry(own, gateway, host, request)
+        if not (service := entrance.service):
+            return entrance.explanation
+        instances = imagined or None
+        if registry is not None:
+            instances = await registry.get(service, group=target.group_name)
+        return explain_forwarding(entrance, await rules_of(service), instances)
 
 
 def _imagined(instances: Sequence[str]) -> list[Instance]:
@@ -348,16 +404,21 @@ Examples:
   ss-govern rules import --from sentinel orders-flow-rules.json --service orders > orders.yaml
   ss-govern rules import --from polaris routings.json ratelimits.json > rules.yaml
   kubectl get vs,dr,se -n prod -o yaml | ss-govern rules import --from istio -
+  ss-govern rules import --from spring-cloud-gateway application.yml > entries.yaml
 """,
 )
 @click.option(
     "--from",
     "tool",
     required=True,
-    type=click.Choice(["sentinel", "polaris", "istio"], case_sensitive=False),
+    type=click.Choice(["sentinel", "polaris", "istio", *_GATEWAYS], case_sensitive=False),
     help="The tool that wrote the files.",
 )
-@click.option("--service", default="", help="The service of Sentinel rules that name no app.")
+@click.option(
+    "--service",
+    default="",
+    help="The service of Sentinel rules that name no app, or the gateway's name.",
+)
 @click.option(
     "--namespace", default="", help="Only the rules for this namespace of Istio or Polaris."
 )
@@ -377,16 +438,17 @@ def import_rules(
     Rules and fields that are left out or act differently here are listed on standard error, and in
     YAML comments. Read them before you apply the result.
     """
-    if namespace and tool == "sentinel":
-        raise click.UsageError("Sentinel's rules have no namespace: leave out --namespace")
+    if namespace and tool in ("sentinel", *_GATEWAYS):
+        raise click.UsageError(f"{tool.title()}'s rules have no namespace: leave out --namespace")
     texts = {}
     for file in files:
         try:
             texts[file] = read_text(file)
         except SsGovernError as error:
             raise InvalidArgumentError(f"{file}: {error.message}", field="FILE") from None
-    importer = import_module(f"ssgovern.capabilities.rules.importers.{tool}")
-    found = convert(importer.carry_over, texts, service, namespace)
+    importer = import_module(f"ssgovern.capabilities.rules.importers.{tool.replace('-', '_')}")
+    reader = {"values_in": importer.values_in} if tool in _GATEWAYS else {}
+    found = convert(importer.carry_over, texts, service, namespace, **reader)
     if as_json:
         print_json({"yaml": found.text, "rules": found.rules, "notes": found.notes})
     else:

@@ -19,11 +19,7 @@ else:
 CONSOLE = ConsoleExtension(
     "rules",
     pages=lambda: here.routes.add,
-    texts={
-        **TEXTS,
-        "rules_kind_entry": ("Entry", "入口"),
-        "rules_kind_consumer": ("Consumer", "消费者"),
-    },
+    texts=TEXTS,
     package=__name__,
     template_globals=lambda: here.routes.template_globals,
     form_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,

@@ -41,6 +41,8 @@ TEXTS: dict[str, tuple[str, str]] = {
     "rules_kind_route": ("Route", "路由"),
     "rules_kind_call": ("Call", "调用"),
     "rules_kind_alarm": ("Alarm", "告警"),
+    "rules_kind_entry": ("Entry", "入口"),
+    "rules_kind_consumer": ("Consumer", "消费者"),
     # --- switches and canaries
     "rules_turn_on": ("Turn on", "开启"),
     "rules_turn_off": ("Turn off", "关闭"),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Literal
 
 from pydantic import Field
 
@@ -48,6 +48,46 @@ class SwitchAsk(Ask):
     name: Name = Field(description="the switch's name; DOCUMENT#NAME if several parts have it")
     on: bool
     comment: str = Field(default="", max_length=config_limits.CONFIG_COMMENT_BYTES_MAX)
+
+
+class ConsumerAsk(Ask):
+    """A change of one consumer of a gateway."""
+
+    in_audit: ClassVar[bool] = False
+
+    action: Literal["add", "add-key", "revoke", "remove"]
+    name: Name = Field(description="the consumer")
+    gateway: Name = Field(default="gateway", description="the gateway's service")
+    key_id: Name = Field(default="", description="for `revoke`: the key to end")
+    note: str = Field(default="", max_length=200, description="for `add`")
+    until: Name = Field(default="", description="for `add`: the last day, such as 2027-01-15")
+    comment: str = Field(default="", max_length=config_limits.CONFIG_COMMENT_BYTES_MAX)
+
+
+class ConsumerChanged(Body):
+    """The result of changing a consumer."""
+
+    document: str
+    version: int | None = Field(description="null for a proposal")
+    proposal: int | None = Field(description="the proposal that awaits approval, if any")
+    key: str | None = Field(description="the new key, which cannot be read again")
+    key_id: str | None
+
+
+class ListedConsumer(Body):
+    """A client of a gateway."""
+
+    name: str
+    in_force: bool = Field(description="false if it is off or has ended")
+    until_ms: int | None
+    key_ids: list[str]
+    note: str
+
+
+class GatewayConsumers(Body):
+    """The consumers of a gateway, by name."""
+
+    consumers: list[ListedConsumer]
 
 
 class StoredRules(Body):

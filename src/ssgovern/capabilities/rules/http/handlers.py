@@ -10,6 +10,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.http import bodies
@@ -105,6 +106,44 @@ async def switch(context: ApiContext, request: ApiRequest) -> Answer:
     store = await store_of(context, request, PUBLISH)
     thrown = await store.set_switch(body.service, body.name, on=body.on, comment=body.comment)
     return await _published(context, store, request, thrown.checked, thrown.version)
+
+
+async def list_consumers(context: ApiContext, request: ApiRequest) -> Answer:
+    """List a gateway's consumers."""
+    store, now_s = await store_of(context, request), context.backend.runtime.wall_ms() / 1000.0
+    listed = [
+        bodies.ListedConsumer(
+            name=each.name,
+            in_force=each.in_force(now_s),
+            until_ms=None if each.until_s is None else int(each.until_s * 1000),
+            key_ids=list(map(consumers.key_id, each.keys)),
+            note=each.note,
+        )
+        for each in await consumers.list_consumers(store, request.path["service"])
+    ]
+    return Answer(bodies.GatewayConsumers(consumers=listed))
+
+
+async def change_consumer(context: ApiContext, request: ApiRequest) -> Answer:
+    """Add or remove a consumer, or one of its keys."""
+    body = request.body
+    assert isinstance(body, bodies.ConsumerAsk), "parsed as the operation declares"
+    key = None
+    if body.action in ("add", "add-key"):
+        key = consumers.new_key(context.backend.runtime.random_bytes(consumers.KEY_BYTES))
+    edit = consumers.ConsumerEdit(body.action, body.name, key or body.key_id, body.note, body.until)
+    store = await store_of(context, request, PUBLISH)
+    name, version = await consumers.edit_consumer(store, body.gateway, edit, comment=body.comment)
+    result = f"version {version.version}" if version.version else f"proposal {version.proposal}"
+    note_changed(request.scope, [(name.title, "", f"{result}: {body.action} {body.name}")])
+    changed = bodies.ConsumerChanged(
+        document=name.title,
+        version=version.version or None,
+        proposal=None if version.version else version.proposal,
+        key=key,
+        key_id=key and consumers.key_id(consumers.digest_of(key)),
+    )
+    return Answer(changed)
 
 
 async def _published(

@@ -1,4 +1,4 @@
-"""The HTTP operations on rules: read, explain, list followers, publish, and set a switch.
+"""The HTTP operations on rules: read, explain, list followers, publish, switches and consumers.
 
 Rules are stored as configuration items, so the operations for items provide their history,
 rollback, trials and deletion.
@@ -79,6 +79,26 @@ OPERATIONS = (
         method="POST",
         action="config-publish",
         body=bodies.SwitchAsk,
+        anywhere=True,
+    ),
+    Operation(
+        "listConsumers",
+        f"{SERVICE}/consumers",
+        "The consumers of a gateway, with the ids of their API keys",
+        bodies.GatewayConsumers,
+        _lazily("list_consumers"),
+        errors=FORWARDED,
+    ),
+    Operation(
+        "changeConsumer",
+        f"{PREFIX}/namespaces/{{namespace}}/consumers/{{group}}",
+        "Add or remove a consumer of a gateway, or one of its API keys",
+        bodies.ConsumerChanged,
+        _lazily("change_consumer"),
+        errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
+        method="POST",
+        action="config-publish",
+        body=bodies.ConsumerAsk,
         anywhere=True,
     ),
 )

@@ -198,19 +198,20 @@ class Conversion:
         """Record a difference that concerns many rules, once."""
         self.notes[sentence] = None
 
-    def add(self, service: str, kind: str, rule: Plain) -> None:
-        """Append a rule to a service's document. If the rule is not valid in our rule language,
-        record the reason in the notes instead.
+    def add(self, service: str, kind: str, rule: Plain, more: Plain | None = None) -> str:
+        """Append a rule to a service's document, whose other fields are `more`.
+
+        If the rule is not valid in our rule language, note the reason instead, and return it.
         """
-        head = {"kind": kind, "service": service}
-        rules = self.documents.get((service, kind), {}).get("rules", [])
+        head = {"kind": kind, "service": service, **(more or {})}
+        key = service, kind + head.get("part", "")
+        rules = self.documents.get(key, {}).get("rules", [])
         rule, names = _without_empty(rule), {each.get("name") for each in rules}
         if name := rule.get("name"):
             spellings = (name[:190], *(f"{name[:190]} {n}" for n in range(2, len(rules) + 3)))
             rule["name"] = next(each for each in spellings if each not in names)
-        key = service, kind
         earlier, size = self._checked.get(key) or ([], len(_yaml_of(head | {"rules": []}).encode()))
-        with self._checking(kind):
+        with self._checking(kind) as reasons:
             # Convert only the new rule to YAML and back. Converting the whole document again for
             # every added rule would take minutes.
             alone = check_text(_yaml_of(head | {"rules": [rule]}))
@@ -222,6 +223,7 @@ class Conversion:
                 raise RuleSyntaxError("the service's document is full")
             self._checked[key] = data["rules"], size
             self.documents[key] = head | {"rules": [*rules, rule]}
+        return "".join(reasons)
 
     def add_lane(self, lane: Plain) -> None:
         """Add a lane."""
@@ -233,13 +235,15 @@ class Conversion:
             self.documents[lane["name"], "lane"] = document
 
     @contextmanager
-    def _checking(self, kind: str) -> Iterator[None]:
+    def _checking(self, kind: str) -> Iterator[list[str]]:
+        reasons: list[str] = []
         try:
-            yield
+            yield reasons
         except (SsGovernError, RuleSyntaxError) as error:
             message = error.message if isinstance(error, SsGovernError) else str(error)
             reason = re.sub(r"^(line \d+, column \d+: )?(rules(\[\d+\])?[.:] ?)?", "", message)
             self.note(f"left out its {kind} rule: {reason}")
+            reasons.append(reason)
 
 
 def convert(
@@ -247,10 +251,12 @@ def convert(
     files: Mapping[str, str],
     service: str,
     namespace: str = "",
+    values_in: Callable[[str, str], list[Any]] | None = None,
 ) -> Converted:
     """Run an importer over the texts of files. Raises InvalidArgumentError if one is unreadable."""
     conversion = Conversion(service, namespace)
-    values = [each for file, text in files.items() for each in _values_in(file, text)]
+    read = values_in or _values_in
+    values = [each for file, text in files.items() for each in read(file, text)]
     with conversion.converting("the input"):
         carry_over(values, conversion)
     documents = conversion.documents.values()

@@ -1,0 +1,144 @@
+"""Puts the way of an outside request through a gateway into words. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from ssgovern.capabilities.rules.explaining import ExplainedStep, Explanation, explain, limit_steps
+from ssgovern.capabilities.rules.language import entries as meaning
+from ssgovern.capabilities.rules.language.matching import compile_match
+from ssgovern.capabilities.rules.language.model import EntryRule, Match, RuleSet
+from ssgovern.capabilities.rules.language.proxies import gaps_of
+from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.model.instance import Instance
+
+_UNRESERVED = re.compile("%(2[dDeE]|3[0-9]|[46][1-9a-fA-F]|[57][0-9aA]|5[fF]|7[eE])")
+_AMBIGUOUS = "the gateway answers 400: a server may read this path as one that is guarded"
+
+
+class Entrance(NamedTuple):
+    """What a gateway does with a request before a service's rules apply."""
+
+    explanation: Explanation
+    service: str = ""
+    """Empty if the gateway answers by itself."""
+    request: PlainRequest | None = None
+    """The request as that service's rules see it."""
+
+
+def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest) -> Entrance:
+    """Explain a request under a gateway's own rules.
+
+    Credentials are not checked: the header `ssg-consumer` stands for valid ones.
+    """
+    host = re.sub(r"\.?(:[0-9]+)?$", "", host.lower())
+    path, tried = _normal(request.path), meaning.entries_at(host, rules.entries)
+    headers = {n: v for n, v in request.headers.items() if not n.startswith("ssg-")}
+    outside = replace(request, path=path, lane="", headers=headers | {"host": host})
+    is_guarded = any(map(meaning.is_barrier, tried))
+    if re.search("(?i)%2f|%5c", path) or (is_guarded and re.fullmatch(meaning.AMBIGUOUS, path)):
+        return _answered([], "entry", _AMBIGUOUS)
+    at = next((n for n, each in enumerate(tried) if _fits(each.match, outside)), len(tried))
+    guards = [(meaning.guard_of(each), each.answer) for each in tried[: at + 1]]
+    for number, earlier in enumerate(tried[:at]):
+        is_passed = meaning.is_barrier(earlier) and len({*guards[number:]}) > 1
+        if is_passed and compile_match(meaning.lookalikes(meaning.encoded(earlier.match)))(outside):
+            return _answered([], "entry", _AMBIGUOUS, earlier.id)
+    if at == len(tried):
+        others = sorted({each for entry in rules.entries for each in entry.hosts} - {host})
+        hint = f"; other entries are for {', '.join(others[:5])}" if others else ""
+        return _answered([], "entry", f"the gateway answers 404: no entry matches{hint}")
+    entry = tried[at]
+    steps = [ExplainedStep("entry", f"matches {host}{path}", entry.id)]
+    if entry.fault:
+        return _answered(steps, "entry", f"the gateway answers 503: {entry.fault}", entry.id)
+    if request.ip and not _is_allowed(entry, outside):
+        return _answered(steps, "address", f"the gateway answers 403 to {request.ip}", entry.id)
+    steps += (ExplainedStep(step, outcome, entry.id) for step, outcome in _demands(entry))
+    if entry.answer:
+        return _answered(steps, "answer", f"the gateway answers {entry.answer.status}", entry.id)
+    if redirect := entry.redirect:
+        to = meaning.filled(redirect.to, meaning.captures_of(entry), path)
+        return _answered(steps, "answer", f"the gateway redirects to {to}", entry.id)
+    inner = meaning.forwarded_path(entry, path)
+    steps.append(ExplainedStep("forward", f"to {entry.forward} as {inner}", entry.id))
+    if entry.auth != meaning.OPEN[0] and (consumer := request.header("ssg-consumer")):
+        headers["ssg-consumer"] = consumer
+    edits = entry.request_headers
+    headers = {n: v for n, v in headers.items() if n not in edits.remove} | dict(edits.set)
+    seen = replace(outside, path=unquote(inner), caller="", headers={"host": host} | headers)
+    if own := [e for e in rules.limits if e.at == "callee" and compile_match(e.match)(seen)]:
+        steps += limit_steps("limit", gateway, own)
+    return Entrance(Explanation(tuple(steps), ""), entry.forward, replace(seen, caller=gateway))
+
+
+def explain_forwarding(
+    entrance: Entrance, rules: RuleSet, instances: Sequence[Instance] | None
+) -> Explanation:
+    """Continue an explanation under the rules of the entry's service."""
+    assert entrance.request is not None, "the entry forwards the request"
+    kinds = ("switches", "limits", "breakers", "routes", "calls")
+    # The callee applies its own limits, so the gateway's gaps do not concern them.
+    own = (r for k in kinds for r in getattr(rules, k) if getattr(r, "at", "") != "callee")
+    gaps = {rule.id: list(gaps_of(rule, "gateway")) for rule in own}
+    skipped = {name for name, found in gaps.items() if any(each.skips_rule for each in found)}
+    kept = {k: tuple(r for r in getattr(rules, k) if r.id not in skipped) for k in kinds}
+    kept["limits"] = tuple(
+        replace(r, at="caller") if r.at == "gateway" else r for r in kept["limits"]
+    )
+    obeyed = replace(rules, **kept)  # type: ignore[arg-type]
+    steps, result = explain(obeyed, entrance.service, entrance.request, instances)
+    named = skipped | {each.rule for each in steps}
+    notes = [
+        ExplainedStep("gateway", f"cannot obey {gap}", name)
+        for name, found in gaps.items()
+        for gap in (found if name in named else ())
+    ]
+    return Explanation((*entrance.explanation.steps, *steps, *notes), result)
+
+
+def _normal(path: str) -> str:
+    """Return a path as Envoy normalises it."""
+    path = _UNRESERVED.sub(lambda each: unquote(each[0]), quote(path, "/%;:@!$&'()*+,=\\[]"))
+    kept: list[str] = []
+    path = re.sub(r"(/\.\.?);[^/]*", r"\1", path.replace("\\", "/"))
+    *segments, last = path.split("/")[1:]
+    for each in (*segments, last, *[""] * (last in (".", ".."))):
+        kept = kept[:-1] if each == ".." else kept if each == "." else [*kept, each]
+    return re.sub("//+", "/", "/" + "/".join(kept))
+
+
+def _fits(match: Match, request: PlainRequest) -> bool:
+    return compile_match(meaning.encoded(match))(request)
+
+
+def _is_allowed(entry: EntryRule, request: PlainRequest) -> bool:
+    return _fits(Match(ip=entry.allow, not_=Match(ip=entry.deny) if entry.deny else None), request)
+
+
+def _answered(steps: list[ExplainedStep], step: str, result: str, rule: str = "") -> Entrance:
+    return Entrance(Explanation((*steps, ExplainedStep(step, result, rule)), result))
+
+
+def _demands(entry: EntryRule) -> Iterator[tuple[str, str]]:
+    auth = entry.auth
+    if entry.https_only:
+        yield "tls", "plain HTTP is redirected to HTTPS"
+    if entry.allow:
+        yield "address", f"only from {', '.join(entry.allow)}; others get 403"
+    if entry.deny:
+        yield "address", f"not from {', '.join(entry.deny)}, which get 403"
+    if keys := auth.keys:
+        whose = " or ".join(keys.consumers) or "a consumer"
+        yield "auth", f"needs the key of {whose} in {' or '.join(keys.places)}; others get 401"
+    if jwt := auth.jwt:
+        whose = f" of {jwt.issuer}" if jwt.issuer else ""
+        yield "auth", f"needs a token{whose} in {' or '.join(jwt.places)}; others get 401"
+    if ask := auth.ask:
+        yield "auth", f"needs a status 2xx from {ask.service}{ask.path}"
+    if auth == meaning.OPEN[0]:
+        yield "auth", "none"
