@@ -50,5 +50,5 @@ def test_a_command_in_a_document_exists(document: str, arguments: str) -> None:
         found = command.get_command(click.Context(command), words.pop(0))
         assert found is not None, f"{document}: ss-govern {arguments}"
         command = found
-    named = {word.partition("=")[0] for word in words if re.match(r"--?[a-z]", word)}
+    named = {re.split("[=)]", word)[0] for word in words if re.match(r"--?[a-z]", word)}
     assert named <= {*options_of(command), "--help"}, f"{document}: ss-govern {arguments}"
