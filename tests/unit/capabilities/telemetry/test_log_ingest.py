@@ -113,3 +113,16 @@ def test_lines_of_one_millisecond_keep_their_order(stores: Stores) -> None:
         stores.send("report", report("sdk", reporter=b"r" * 16, sequence=first + 1, logs=logs))
     for service in ("otlp", "sdk"):
         assert [int(each.body) for each in lines(stores, service)] == list(range(24))
+
+
+def test_a_search_finds_the_newest_lines_wherever_they_are_stored(
+    stores: Stores, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Reading a file's last rows first hides no line that arrived out of order."""
+    monkeypatch.setattr("ssgovern.capabilities.telemetry.store.segments._STRETCH_ROWS", (4, 16))
+    numbers = [each * 7 % 50 for each in range(50)]
+    logs = [{"body": f"mixed {each}", "time_us": AT_NS // 1000 + each} for each in numbers]
+    stores.send("report", report("mixed", logs=logs))
+    for limit in (2, 50):
+        found = stores.ask(q.LogsQuery(text="mixed", limit=limit)).logs
+        assert [each.body for each in found] == [f"mixed {49 - n}" for n in range(limit)]

@@ -11,7 +11,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import Any, get_args
 
@@ -75,8 +75,9 @@ _EMITTER = 5
 _FILES = 48
 """How many files the store aims for. Each covers this fraction of the allowed time or size.
 
-Files should be small, because a search scans the whole newest file.
+Files should be small, because a search may scan the whole newest file.
 """
+_STRETCH_ROWS = (32_768, 262_144)
 _EMITTERS_MAX = 100_000
 _WAL_BYTES = 32 << 20
 
@@ -117,6 +118,15 @@ class RecordFile:
     def size_bytes(self) -> int:
         paths = self.path, self.path.with_name(f"{self.path.name}.wal"), self.filter_path
         return sum(each.stat().st_size for each in paths if each.exists())
+
+
+def _newest_first(rows: int) -> list[str]:
+    """Return conditions that split a table into stretches, the last rows first.
+
+    If the last rows fill a page, their times let DuckDB skip the rest without reading its text.
+    """
+    starts = [rows - each for each in _STRETCH_ROWS if rows > 2 * each]
+    return [f"rowid >= {start} and rowid < {end}" for end, start in pairwise([1 << 62, *starts, 0])]
 
 
 def _own_emitters(scope: QueryScope, query: RecordsQuery[Any] | None) -> Conditions:
@@ -426,13 +436,21 @@ class DuckRecords:
         emitters: dict[int, Emitter] = {}
         # Take the list of files before the transaction begins, because a transaction cannot see
         # files that are attached later.
-        files = self._files
+        is_newest = order[0].startswith("time_us desc")
+        is_scan = is_newest and not trace and bool(getattr(query, "text", ""))
+        parts = [
+            (file, stretch)
+            for file in reversed(self._files)
+            for stretch in (_newest_first(file.rows[table]) if is_scan else ["true"])
+        ]
         with self.database.reading() as reader:
-            for file in reversed(files):
+            for file, stretch in parts:
                 if not file.rows[table] or file.last_us < since_us or file.first_us >= until_us:
                     continue
                 scans = [f"select {columns} from {file.alias}.{table} where {where}"]
-                if trace and file.traces:
+                if is_scan:
+                    scans = [f"{scans[0]} and {stretch} and time_us >= {since_us}"]
+                elif trace and file.traces:
                     # The filter gives the ranges of rows that may hold the trace. Scan each
                     # separately, because DuckDB skips the other row groups only if a scan has a
                     # single range of `rowid`.
@@ -455,6 +473,6 @@ class DuckRecords:
                     sql = f"select * from {file.alias}.emitters where id in ({ids})"
                     emitters |= {row[0]: Emitter(*row[1:]) for row in fetch(reader, sql)}
                 rows = sorted(rows + found, key=order[1])[:limit]
-                if len(rows) == limit and order[0].startswith("time_us desc"):
+                if len(rows) == limit and is_newest:
                     since_us = rows[-1][0]
         return ((emitters[row[_EMITTER]], row) for row in rows)
