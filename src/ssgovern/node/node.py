@@ -23,6 +23,7 @@ from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import capabilities
 from ssgovern.client.connecting.credentials import ChallengeResponder
+from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.client.registry import Registry, connect
 from ssgovern.compiled import HOT_PATH
 from ssgovern.controller.access import AccessState
@@ -304,7 +305,7 @@ class Node:
         assert nodes is not None, "`open_access` gives them to every node"
         return connect(
             str(Address(host, port)),
-            client_name="ss-govern node",
+            client_name=NODE_CLIENT_NAME,
             runtime=self._runtime,
             tls=self.tls or False,
             token=ChallengeResponder(nodes.answer, nodes.older),

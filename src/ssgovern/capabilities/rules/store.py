@@ -43,7 +43,7 @@ from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.language.proxies import unobeyed
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.language.values import suggestion
-from ssgovern.client.operating.subscribers import Delivery, Subscriber
+from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Delivery, Subscriber
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -61,7 +61,6 @@ Ts = TypeVarTuple("Ts")
 ROLLOUT_AUTHOR = "rollout "
 """The start of the author of a rollout's versions. No user's name has a space."""
 _SWITCH_TRIES = 5
-_NO_RULES = "it follows the service, but no rules"
 
 
 class ListedDocument(NamedTuple):
@@ -440,7 +439,7 @@ class RuleStore:
             return found
         if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
             callers = await self._ungoverned(document.service, following)
-            found += [OutdatedClient(each, _NO_RULES) for each in callers]
+            found += [OutdatedClient(each, _why_no_rules(each)) for each in callers]
         return found
 
     async def followers(self, service: str) -> list[RuleFollower]:
@@ -460,7 +459,10 @@ class RuleStore:
                 RuleFollower(each, versions[each.session_id], problems.get(each.session_id, ""))
                 for each in following
             ),
-            *(RuleFollower(e, {}, _NO_RULES) for e in await self._ungoverned(service, following)),
+            *(
+                RuleFollower(e, {}, _why_no_rules(e))
+                for e in await self._ungoverned(service, following)
+            ),
         ]
 
     async def _following(self, name: DocumentName) -> Sequence[Subscriber]:
@@ -476,6 +478,12 @@ class RuleStore:
             # The user may publish rules but may not see the service's clients, so report none.
             return []
         return [each for each in found.subscribers if each.session_id not in governed]
+
+
+def _why_no_rules(client: Subscriber) -> str:
+    if client.client_name == NODE_CLIENT_NAME:
+        return "it serves callers on its other ports, of which only Sentinel and Dubbo obey rules"
+    return "it follows the service, but no rules"
 
 
 def rules_for(service: str, documents: Iterable[RuleDocument], now_s: float) -> RuleSet:

@@ -7,6 +7,9 @@ from dataclasses import dataclass
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.wire.pb import applied_pb2
 
+NODE_CLIENT_NAME = "ss-govern node"
+"""The name under which a node subscribes for the clients of its other ports."""
+
 
 @dataclass(frozen=True, slots=True)
 class Subscriber:

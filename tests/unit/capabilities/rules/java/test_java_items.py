@@ -14,6 +14,7 @@ from nacos_clients import with_nacos
 
 import ssgovern
 from ssgovern.capabilities.configuration import limits
+from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.operating.access import AccessAdministration
 
 CONFIGS = "/nacos/v1/cs/configs"
@@ -122,5 +123,16 @@ def test_without_a_mapping_the_providers_name_the_application(tmp_path: Path) ->
         assert "true => zone = a" in str(await dubbo.changed())
         overlong = Listener(served, f"{'$' * 200}::.condition-router", "dubbo")
         assert (await overlong.get()).status_code == 404
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_node_is_named_for_the_callers_on_its_ports(tmp_path: Path) -> None:
+    """The reason does not claim that Dubbo's consumers follow no rules."""
+
+    async def body(served: Served) -> None:
+        await served.http["nacos"].get("/nacos/v1/ns/instance/list?serviceName=orders")
+        [node] = await RuleStore(served.registry).followers("orders")
+        assert "only Sentinel and Dubbo obey rules" in node.problem
 
     with_nacos(tmp_path, body)
