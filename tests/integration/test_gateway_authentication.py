@@ -172,12 +172,12 @@ def test_a_service_that_is_asked_decides(gateway: Gateway) -> None:
 - {{match: {{path: /unknown}}, forward: orders, auth: {{ask: unknown}}}}
 - forward: orders
   strip: /api
-  auth: {{ask: {{service: login, path: /check, copy: [x-user, x-role], timeout: 1m}}}}
+  auth: {{ask: {{service: login, path: /check, copy: [x-user, x-role, x-verdict], timeout: 1m}}}}
 """)
     sent = {"x-verdict": "200", "x-user": "boss", "x-role": "boss", "x_role": "boss"}
     seen = gateway.call("/api/a?b=c", sent, "POST").seen
     assert (seen["x-user"], seen["ssg-consumer"], seen["size"]) == ("/api/a?b=c", "ann", 100_000)
-    assert "boss" not in json.dumps(seen)
+    assert not {"x-role", "x_role", "x-verdict"} & seen.keys()
     gateway.received.clear()
     refusal = gateway.call("/a", {"x-verdict": "302"})
     assert (refusal.status, refusal.headers["location"], refusal.body) == (302, "/login", b"no")

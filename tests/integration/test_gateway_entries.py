@@ -158,6 +158,22 @@ def test_outside_requests_cannot_claim_a_caller_a_consumer_or_a_lane(gateway: Ga
     assert {each for each in seen if each.startswith("ssg")} == {"ssg-caller", "ssg-entry"}
 
 
+def test_a_lane_is_entered_at_the_gateway(gateway: Gateway) -> None:
+    """Its entrance reads the consumer's request as the entry has left it."""
+    gateway.load(f"""{HEAD}- {{forward: orders, strip: /api}}
+---
+{{kind: lane, name: gray, enter: [{{at: gateway, match: {{path: /beta/*}}}}]}}""")
+    assert gateway.call("/api/beta/1").seen["baggage"] == "ssg.lane=gray"
+    assert "baggage" not in gateway.call("/api/1", {"baggage": "ssg.lane=gray"}).seen
+
+
+@pytest.mark.parametrize("offer", ["h2c", "TLS/1.2"])
+def test_the_upgrades_that_java_clients_offer_are_ignored(gateway: Gateway, offer: str) -> None:
+    """The JDK's client and Apache's send them unasked."""
+    gateway.load(f"{HEAD}- {{forward: orders}}")
+    assert gateway.status("/", {"connection": "upgrade", "upgrade": offer}) == 200
+
+
 def test_cors_is_answered_before_authentication(gateway: Gateway) -> None:
     """A preflight carries no key, and a page must be able to read the refusal."""
     gateway.load(f"""{HEAD}

@@ -129,6 +129,13 @@ def test_an_open_entry_that_reaches_a_guarded_path_is_named(opened: str, way: st
     assert [way in each for each in found] == [True] * bool(way)
 
 
+@pytest.mark.parametrize("narrowing", ["until: 2099-01-01", "match: {headers: {x-version: 2}}"])
+def test_a_guard_that_a_client_can_avoid_is_named(narrowing: str) -> None:
+    """The open entry after it then receives the request."""
+    text = f"{HEAD}rules: [{{forward: s, auth: keys, {narrowing}}}, {{forward: s}}]"
+    assert len(list(exposures(RuleSet.of([check_text(text).document], 0).entries))) == 1
+
+
 def test_a_guard_for_one_host_does_not_cover_another() -> None:
     """Opening a part of what is guarded is no mistake, but opening it for other hosts is."""
     parts = [

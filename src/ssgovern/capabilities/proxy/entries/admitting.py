@@ -161,8 +161,7 @@ def script_metadata(
         if service and service not in callees:
             raise ClosedEntryError(f"the instances and rules of {service} are not known yet")
     told: Resource = {"name": quote(entry.id, "#"), "is_behind_proxies": is_behind_proxies}
-    # The headers that a client must not supply in another spelling, and whether this one stays.
-    reserved = dict.fromkeys((*edits.remove, *dict(edits.set)), True)
+    reserved = [*edits.remove, *dict(edits.set)]
     if auth.keys:
         told["keys"] = {"places": [dict([each.partition(":")[::2]]) for each in auth.keys.places]}
         if auth.keys.consumers:
@@ -174,12 +173,12 @@ def script_metadata(
             "copy": [*auth.ask.copy, "ssg-consumer"],
             "timeout_ms": max(1, min(round(auth.ask.timeout_s * 1000), 600_000)),
         }
-        reserved |= dict.fromkeys(auth.ask.copy, False)
+        reserved += auth.ask.copy
     if auth.jwt:
         told["claims"] = ["ssg-consumer", *dict(auth.jwt.claims)]
-        reserved |= dict.fromkeys(dict(auth.jwt.claims), True)
+        reserved += dict(auth.jwt.claims)
     if reserved:
-        told["reserved"] = {n.replace("_", "-"): n * stays for n, stays in reserved.items()}
+        told["reserved"] = {name.replace("_", "-"): name for name in reserved}
     if edits != model.HeaderEdits():
         told["set"] = {":authority" if n == "host" else n: value for n, value in edits.set}
         told["remove"] = list(edits.remove)

@@ -67,12 +67,12 @@ local function unquoted(text)
   return (text:gsub("%%(%x%x)", function(hex) return string.char(tonumber(hex, 16)) end))
 end
 
--- Removes the headers that the gateway sets later. WSGI and CGI read `x_user` as `x-user`.
+-- Removes other spellings of the headers that the entry decides: WSGI reads `x_user` as `x-user`.
 local function remove_forged(headers, reserved)
   local forged = {}
   for name in pairs(headers) do
-    local mark = reserved[(name:gsub("_", "-"))]
-    if mark and mark ~= name then forged[#forged + 1] = name end
+    local proper = reserved[(name:gsub("_", "-"))]
+    if proper and proper ~= name then forged[#forged + 1] = name end
   end
   for _, name in ipairs(forged) do headers:remove(name) end
 end
@@ -144,7 +144,11 @@ local function ask(request, headers, check)
   headers = request:headers()
   for _, name in ipairs(check.copy) do
     local value = answer[name]
-    if value then headers:replace(name, type(value) == "table" and table.concat(value, ",") or value) end
+    if value then
+      headers:replace(name, type(value) == "table" and table.concat(value, ",") or value)
+    elseif name ~= "ssg-consumer" then
+      headers:remove(name)
+    end
   end
   return true
 end
@@ -178,7 +182,7 @@ local function rewritten(headers, entry)
   local parts, pieces = {path:match(entry.pattern)}, {}
   for i, piece in ipairs(entry.pieces) do pieces[i] = type(piece) == "number" and assert(parts[piece]) or piece end
   path = table.concat(pieces):gsub("//+", "/")
-  if not (path .. "/"):find("/%.%.?/") then return path, query end
+  if not (path .. "/"):find("/%.%.?[/;]") then return path, query end
 end
 
 -- Converting metadata takes longer than all the rest. The collector empties this table.

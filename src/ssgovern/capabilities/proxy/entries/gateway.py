@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE
@@ -142,10 +143,10 @@ def _compile_entry(
     credentials: Credentials,
 ) -> tuple[_EntryRoutes, str]:
     """Return an entry's routes, and why they only answer 503, if they do."""
-    match, problem = meaning.encoded(entry.match), entry.fault
+    problem = entry.fault
     try:
-        matches = _matches(match)
-        similar = _matches(meaning.lookalikes(match)) if meaning.is_barrier(entry) else []
+        matches = _matches(entry.match)
+        similar = _matches(entry.match, is_loose=True) if meaning.is_barrier(entry) else []
     except ValueError as error:
         matches, similar, problem = _matches(ALWAYS), [], f"{error}, and so do all later entries"
     lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
@@ -175,8 +176,8 @@ def _routes(
     if entry.cors and (entry.match.method or entry.match.headers or entry.match.cookies):
         # A preflight has neither the method nor the headers of the request that it announces.
         announced = ("access-control-request-method", entry.match.method or ("*",))
-        path = meaning.encoded(entry.match).path
-        for each in _matches(Match(method=("OPTIONS",), path=path, headers=(announced,))):
+        preflight = Match(method=("OPTIONS",), path=entry.match.path, headers=(announced,))
+        for each in _matches(preflight):
             only_cors = {admitting.CORS: settings[admitting.CORS]}
             yield {"match": each, "route": _NOWHERE, "typed_per_filter_config": only_cors}
     for each in matches:
@@ -210,9 +211,12 @@ def _refusal(match: Resource, status: int, text: str) -> Resource:
     }
 
 
-def _matches(match: Match) -> list[Resource]:
-    """Return the route matches. Where it can, Envoy tests the path itself, which is faster."""
-    found = route_matches(match)
+@lru_cache(maxsize=1 << 14)
+def _matches(match: Match, *, is_loose: bool = False) -> list[Resource]:
+    """Return the route matches, which must not be changed; with `is_loose`, of lookalikes too."""
+    match = meaning.encoded(match)
+    found = route_matches(meaning.lookalikes(match) if is_loose else match)
+    # Envoy tests the path itself faster than a header.
     for each in found:
         for test in each["headers"]:
             [(how, value)] = test.get("string_match", {"": ""}).items()

@@ -105,7 +105,12 @@ def _manager(options: GatewayOptions, filters: Sequence[Resource]) -> Resource:
         request_headers_timeout="30s",
         stream_idle_timeout="3600s",
         common_http_protocol_options={"idle_timeout": "900s"},
-        http_protocol_options={"accept_http_10": True, "default_host_for_http_10": "unnamed"},
+        http_protocol_options={
+            "accept_http_10": True,
+            "default_host_for_http_10": "unnamed",
+            # Apache's HttpClient 5.4 offers this with every GET, and Envoy would answer 403.
+            "ignore_http_11_upgrade": [{"prefix": "TLS/"}],
+        },
         http2_protocol_options={"max_concurrent_streams": 256},
         access_log=[_access_log(options.access_log)] if options.access_log else [],
         **_client_address(options.trusted_proxies),

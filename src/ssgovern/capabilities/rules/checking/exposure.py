@@ -6,8 +6,9 @@ paths that are regular expressions are not tried.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import product
 
 from ssgovern.capabilities.rules.language import entries as meaning
 from ssgovern.capabilities.rules.language.matching import WILDCARD, compile_match, split_negated
@@ -19,75 +20,69 @@ from ssgovern.capabilities.rules.language.model import (
 )
 from ssgovern.capabilities.rules.language.request import PlainRequest
 
-_TRIES_MAX = 20_000
-"""The most comparisons of two entries, which bounds the time that a node spends on warnings."""
+_STEPS_MAX = 40_000
+"""The most comparisons of a path with an entry, which bounds a node's time for warnings."""
 
 
 def exposures(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
     """Yield each open entry of one gateway that exposes a guarded path, with a warning."""
-    guarded: dict[str, list[EntryRule]] = {}
-    for entry in filter(meaning.is_barrier, entries):
-        guarded.setdefault(entry.forward, []).append(entry)
-    tries = 0
-    for opened in entries:
-        if not opened.forward or meaning.is_barrier(opened):
-            continue
-        for guard in guarded.get(opened.forward, ()):
-            if (tries := tries + len(entries) // 10 + 1) > _TRIES_MAX:
+    may_fit = {id(each): _path_test(each.match) for each in entries}
+    guarded: dict[str, list[tuple[EntryRule, str, str]]] = {}
+    for guard in filter(meaning.is_barrier, entries):
+        for example in filter(may_fit[id(guard)], _examples(guard)):
+            inner = meaning.forwarded_path(guard, example)
+            guarded.setdefault(guard.forward, []).append((guard, example, inner))
+    steps = 0
+    for opened in (each for each in entries if each.forward and not meaning.is_barrier(each)):
+        warnings: dict[str, str] = {}
+        for guard, example, inner in guarded.get(opened.forward, ()):
+            if (steps := steps + 1) > _STEPS_MAX:
                 yield opened, f"{opened.id} and later entries were not compared: there are too many"
                 return
-            if way := next(_ways(opened, guard, entries), None):
-                warning = (
-                    f"{opened.id} is open, and passes {way[0]} to {opened.forward} as {way[1]}, "
-                    f"which {guard.id} guards: narrow its path, or guard it too"
-                )
-                yield opened, warning
-
-
-def _ways(
-    opened: EntryRule, guard: EntryRule, entries: Sequence[EntryRule]
-) -> Iterator[tuple[str, str]]:
-    """Yield requests that get around `guard`, each with the path that the service receives."""
-    patterns = split_negated(tuple(paths_of(replace(guard, match=meaning.encoded(guard.match)))))[0]
-    patterns += [f"/{each}" for each in split_negated(guard.match.rpc)[0]]
-    for pattern in patterns or ["/*"]:
-        example = "/" + WILDCARD.sub("x", pattern).removeprefix("/")
-        if "~" in pattern[:2] or not _may_fit(guard, example):
-            continue
-        inner = meaning.forwarded_path(guard, example)
-        for outer in _sources(opened, inner):
-            if meaning.forwarded_path(opened, outer) != inner:
-                continue
-            for host in opened.hosts or (meaning.ANY_HOST,):
+            sources = filter(may_fit[id(opened)], _sources(opened, inner))
+            for outer, host in product(sources, opened.hosts or (meaning.ANY_HOST,)):
+                steps += len(entries)
                 tried = meaning.entries_at(host, entries)
-                earlier = tried[: tried.index(opened)]
+                earlier = filter(_is_unavoidable, tried[: tried.index(opened)])
                 # To open some methods of a guarded path is plainly meant.
-                if _may_fit(opened, outer) and not any(_takes(each, outer) for each in earlier):
-                    is_plain = outer == example and guard in tried and opened.match.method
-                    if not is_plain:
-                        yield f"{host * (host != meaning.ANY_HOST)}{outer}", inner
+                is_meant = outer == example and opened.match.method and guard in tried
+                if not (is_meant or any(may_fit[id(each)](outer) for each in earlier)):
+                    url = host.replace("*", "x") * bool(opened.hosts) + outer
+                    warnings.setdefault(
+                        guard.id,
+                        f"{opened.id} is open, and passes {url} to "
+                        f"{opened.forward} as {inner}, which {guard.id} guards: narrow its path, "
+                        "or guard it too",
+                    )
+        yield from ((opened, each) for each in warnings.values())
 
 
-def _sources(entry: EntryRule, inner: str) -> Iterator[str]:
-    """Yield the outside paths that an entry may turn into `inner`."""
-    yield from (inner, entry.strip + inner)
+def _examples(entry: EntryRule) -> Iterator[str]:
+    patterns = split_negated(tuple(paths_of(replace(entry, match=meaning.encoded(entry.match)))))[0]
+    for pattern in [*patterns, *split_negated(entry.match.rpc)[0]] or ["/*"]:
+        if not pattern.startswith("~"):
+            yield "/" + WILDCARD.sub("x", pattern).removeprefix("/")
+
+
+def _sources(entry: EntryRule, inner: str) -> list[str]:
+    """Return the outside paths that an entry turns into `inner`."""
+    found = [inner, entry.strip + inner]
     if entry.rewrite and (source := captured_path(meaning.encoded(entry.match))):
-        outer = meaning.filled(source, WILDCARD.split(entry.rewrite), inner)
-        yield from [outer] if outer else []
+        found.append(meaning.filled(source, WILDCARD.split(entry.rewrite), inner) or inner)
+    return [each for each in dict.fromkeys(found) if meaning.forwarded_path(entry, each) == inner]
 
 
-def _may_fit(entry: EntryRule, path: str) -> bool:
-    def of_path(match: Match) -> Match:
-        return Match(path=match.path, rpc=match.rpc, any=tuple(map(of_path, match.any)))
+def _path_test(match: Match) -> Callable[[str], bool]:
+    """Return whether some request for a path fits a match."""
 
-    match = meaning.encoded(entry.match)
-    wanted = of_path(match)
-    if match.not_ is not None and match.not_ == of_path(match.not_):
-        wanted = replace(wanted, not_=match.not_)
-    return compile_match(wanted)(PlainRequest(path=path, rpc=path[1:]))
+    def of_path(each: Match) -> Match:
+        excluded = each.not_ if each.not_ and each.not_ == of_path(each.not_) else None
+        return Match(path=each.path, rpc=each.rpc, any=tuple(map(of_path, each.any)), not_=excluded)
+
+    fits = compile_match(of_path(meaning.encoded(match)))
+    return lambda path: fits(PlainRequest(path=path, rpc=path[1:]))
 
 
-def _takes(entry: EntryRule, path: str) -> bool:
-    """Whether a client cannot get past an entry by leaving out a header or a parameter."""
-    match = entry.match
-    return not (match.headers or match.query or match.cookies) and _may_fit(entry, path)
+def _is_unavoidable(entry: EntryRule) -> bool:
+    """Whether a client cannot get past an entry by leaving out a header, or by waiting."""
+    return not (entry.match.headers or entry.match.query or entry.match.cookies or entry.until_s)
