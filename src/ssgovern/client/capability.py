@@ -18,13 +18,14 @@ from ssgovern.client.connecting.credentials import Credential
 from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.watches import Watches
+from ssgovern.client.operating.all_nodes import ask_node, known_live_nodes
 from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
 from ssgovern.client.operating.listing import Listed, list_all
 from ssgovern.client.operating.observing import ActivityCalls
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.client.values import Change
 from ssgovern.errors import UnavailableError
-from ssgovern.model import DEFAULT_GROUP, LogPosition, ServiceKey, check_name
+from ssgovern.model import DEFAULT_GROUP, LogPosition, NodeId, ServiceKey, check_name
 from ssgovern.model.topics import topic_of
 from ssgovern.runtime import Runtime
 from ssgovern.transport.tls import TlsDialler
@@ -157,6 +158,18 @@ class CapabilityClient:
             repeatable=repeatable,
             key=None if key is None else self.topic(key),
         )
+
+    def live_nodes(self) -> list[NodeId]:
+        """Return the live nodes of the shard map; none before the first connection."""
+        return known_live_nodes(self._client._session)
+
+    async def ask_node(
+        self, node: NodeId, operation: str, request: Message, answer: type[M], *, timeout: float
+    ) -> M:
+        """Send a request that may be repeated to one node. Raises as `ask` does."""
+        session, deadline = self._client._session, self._client._deadline(timeout)
+        wrapped = request_to(self.name, operation, request)
+        return await ask_node(session, node, MessageType.CAPABILITY, wrapped, answer, deadline)
 
     def note_written(self, key: ServiceKey, epoch: int, revision: int) -> None:
         """Record an acknowledged write, so that new subscriptions wait until they include it."""

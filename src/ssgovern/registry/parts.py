@@ -81,6 +81,9 @@ class Part(Topics[Topic[Any]]):
         """Load one piece of a snapshot, as yielded by `Frozen.pieces`, into this part."""
         raise NotImplementedError
 
+    def on_backup_restored(self) -> None:
+        """Adjust a state that came from a backup. The original cluster may have moved on since."""
+
 
 def is_known(capability: str) -> bool:
     """Whether a capability of this name is installed and stores state in shards."""

@@ -93,6 +93,16 @@ class Followers(Protocol):
         """Resume pushing a suspended shard, from `state`."""
 
 
+class PrimaryObserver(Protocol):
+    """A capability's service that has work to do in the shards that this node leads."""
+
+    def claim(self, shard: ShardId) -> None:
+        """Start working for a shard. All entries of earlier primaries have been applied."""
+
+    def unclaim(self, shard: ShardId) -> None:
+        """Stop working for a shard, which this node may never have led."""
+
+
 class _Ending:
     """Tracks a proposal to end a session, and passes its outcome on to a waiter.
 
@@ -152,6 +162,7 @@ class RegistryService:
         self.placement = placement
         self.followers: Followers | None = None
         self.check_runner: CheckRunner | None = None
+        self.primary_observers: list[PrimaryObserver] = []
         self.check_policy = TargetPolicy()
         self.instance_bytes_max = limits.INSTANCE_BYTES_DEFAULT
         self.claimed_ms: dict[ShardId, float] = {}
@@ -636,6 +647,8 @@ class RegistryService:
             self.claimed_ms[shard] = now_ms
             if self.check_runner is not None:
                 self.check_runner.claim(shard)
+            for observer in self.primary_observers:
+                observer.claim(shard)
             for session_id in state.owned:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
@@ -667,6 +680,8 @@ class RegistryService:
             self._pending_ends.drop(shard)
             if self.check_runner is not None:
                 self.check_runner.unclaim(shard)
+            for observer in self.primary_observers:
+                observer.unclaim(shard)
         self.sessions.unclaim_all(mask_of(leaving))
 
     def drop_shard(self, shard: ShardId) -> None:

@@ -104,4 +104,4 @@ def test_a_new_cluster_starts_with_all_features() -> None:
     """A new cluster starts with the latest apply version and the `config` capability enabled."""
     settings = settings_at_founding(ServerConfig(), 3)
     assert settings.apply_version == APPLY_VERSION
-    assert settings.capabilities == ("config",)
+    assert settings.capabilities == ("config", "transactions")

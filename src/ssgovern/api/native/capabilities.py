@@ -185,6 +185,31 @@ class NativeRequest(Generic[R]):
         # Free the body instead of keeping it until the commit. Only `try_admit` needs it.
         self._body = b""
 
+    def hold(self) -> None:
+        """Keep the request unanswered until `release`. The handler must not raise after this."""
+        self._connection.take_slot()
+        self._connection.in_flight += 1
+        self._body = b""
+
+    def release(self, response: Message | bytes | SsGovernError) -> None:
+        """Answer a held request. Outside a handler or a `Waiter`, also call `flush_released`."""
+        connection = self._connection
+        connection.in_flight -= 1
+        if isinstance(response, SsGovernError):
+            connection.reply_error(_CAPABILITY, self._request_id, error_to_wire(response))
+        else:
+            body = response if isinstance(response, bytes) else response.SerializeToString()
+            connection.reply(_CAPABILITY, self._request_id, body)
+
+    def flush_released(self) -> None:
+        """Send the responses of all requests that were released, on any connection."""
+        self._connection.host.flush()
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the client can still receive the response."""
+        return self._connection.is_open
+
     def compute(
         self, function: Callable[[*Ts], T], *args: *Ts, then: Callable[[T], None], long: bool
     ) -> None:

@@ -192,6 +192,9 @@ class ConnectionHost(Protocol):
     def has_output(self, connection: NativeConnection) -> None:
         """Schedule a connection's buffered responses to be sent after the current log batch."""
 
+    def flush(self) -> None:
+        """Send the buffered responses of all connections."""
+
     def wants_catch_up(self, connection: NativeConnection) -> None:
         """Schedule the pushes that a connection has missed."""
 

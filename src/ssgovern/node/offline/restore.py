@@ -85,6 +85,8 @@ async def restore_backup(
     instances = 0
     for number, (saved, chunks) in enumerate(backup.shards()):
         state = _state_of(saved, chunks)
+        for part in state.parts.values():
+            part.on_backup_restored()
         began = LogPosition(epoch, saved.position.revision + 1)
         state.position = began
         # Forget the older epochs: their positions refer to the original cluster's log.

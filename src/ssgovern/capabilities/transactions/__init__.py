@@ -1,0 +1,41 @@
+"""Distributed transactions: one coordinator for sagas, TCC, XA, AT and two-phase messages."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.transactions.log
+    import ssgovern.capabilities.transactions.native
+    import ssgovern.capabilities.transactions.service
+    import ssgovern.capabilities.transactions.simulated
+
+    here = ssgovern.capabilities.transactions
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.service.TransactionService, None]:
+    return Capability(
+        "transactions",
+        actions=(
+            "transactions-begin",
+            "transactions-serve",
+            "transactions-read",
+            "transactions-settle",
+        ),
+        roles={
+            "transactions-client": ("transactions-begin", "transactions-serve"),
+            "transactions-operator": ("transactions-read", "transactions-settle"),
+        },
+        part=lambda: here.log.Transactions,
+        service=lambda: here.service.TransactionService,
+        run=lambda: here.service.run,
+        operations=lambda: here.native.OPERATIONS,
+        simulated=lambda: here.simulated.JUDGED,
+    )
+
+
+CAPABILITY = _describe()

@@ -1,0 +1,212 @@
+"""The typed client of the coordinator's operations, for the SDK, the Seata port and operators.
+
+Each method retries through failovers for `timeout` seconds, to which its `wait_s` is added. After
+UnavailableError, DeadlineExceededError or any other error whose `retry` is not `NEVER`, the request
+may or may not have taken effect, and may be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from ssgovern.capabilities.transactions import limits, validation
+from ssgovern.capabilities.transactions.ids import (
+    NO_ADDRESS,
+    route_to,
+    shard_of_domain,
+    shard_of_id,
+)
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.model import ShardId
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+M = TypeVar("M", bound=Message)
+
+
+class Coordinator:
+    """The transactions of one namespace: `Coordinator(registry.capability("transactions"))`."""
+
+    def __init__(self, client: CapabilityClient, *, timeout: float | None = None) -> None:
+        self.client = client
+        self.namespace = client.namespace
+        self._timeout_s = client.seconds(timeout)
+
+    async def begin(
+        self,
+        name: str,
+        timeout_s: float,
+        *,
+        initiator: str = "",
+        domain: str = "",
+        address: str = NO_ADDRESS,
+        traceparent: str = "",
+    ) -> str:
+        """Begin a transaction that branches join; return its xid, which starts with `address`.
+
+        Raises LimitExceededError if too many transactions are unfinished.
+        """
+        request = pb.BeginRequest(
+            namespace=self.namespace,
+            name=name,
+            timeout_ms=_timeout_ms(timeout_s),
+            initiator=initiator or self.client.client_name,
+            domain=domain,
+            address=address,
+            traceparent=traceparent,
+        )
+        shard = shard_of_domain(self.namespace, domain)
+        return (await self.ask("begin", request, pb.Status, shard)).id
+
+    async def begin_steps(
+        self,
+        transaction_id: str,
+        steps: Iterable[tuple[str, bytes]],
+        timeout_s: float,
+        *,
+        check_resource: str = "",
+        name: str = "",
+        traceparent: str = "",
+        wait_s: float = 0.0,
+    ) -> pb.Status:
+        """Begin a saga or, with `check_resource`, a message. A step is a resource and a payload.
+
+        A known id returns that transaction's status, or raises RevisionConflictError if its steps
+        differ. Raises LimitExceededError as `begin` does.
+        """
+        request = pb.BeginRequest(
+            namespace=self.namespace,
+            pattern=pb.MESSAGE if check_resource else pb.SAGA,
+            id=transaction_id,
+            check_resource=check_resource,
+            name=name,
+            timeout_ms=_timeout_ms(timeout_s),
+            initiator=self.client.client_name,
+            traceparent=traceparent,
+            wait_ms=_wait_ms(wait_s),
+        )
+        for resource, payload in steps:
+            request.steps.add(resource=resource, payload=payload)
+        validation.check_size(request.ByteSize())
+        return await self._about(transaction_id, "begin", request, pb.Status, request.wait_ms)
+
+    async def join(
+        self,
+        xid: str,
+        resource: str,
+        mode: pb.Mode,
+        *,
+        payload: bytes = b"",
+        rows: Iterable[str] = (),
+        application: str = "",
+        process: str = "",
+        wait_s: float = limits.LOCK_WAIT_MS / 1000,
+    ) -> pb.JoinResponse:
+        """Add a branch and lock its rows. The response has either a `number` or a `conflict`.
+
+        Raises NotFoundError for an unknown xid, and RevisionConflictError, with the field `state`,
+        if the transaction is no longer open. Calling this again adds another branch.
+        """
+        branch = pb.Branch(
+            resource=resource,
+            mode=mode,
+            payload=payload,
+            rows=rows,
+            application=application,
+            process=process,
+            join_key=self.client.runtime.random_bytes(8),
+        )
+        wait_ms = _wait_ms(wait_s)
+        request = pb.JoinRequest(namespace=self.namespace, id=xid, branch=branch, wait_ms=wait_ms)
+        validation.check_size(request.ByteSize())
+        return await self._about(xid, "join", request, pb.JoinResponse, wait_ms)
+
+    async def report(
+        self, xid: str, number: int, resource: str, *, skip: bool, payload: bytes | None = None
+    ) -> None:
+        """Replace a branch's payload, or `skip` its orders. Raises as `join` does, but only once
+        the transaction has ended.
+        """
+        request = pb.ReportRequest(
+            namespace=self.namespace,
+            id=xid,
+            number=number,
+            resource=resource,
+            skip=skip,
+            payload=payload,
+        )
+        validation.check_payload(request.payload)
+        await self._about(xid, "report", request, pb.Status)
+
+    async def decide(
+        self, transaction_id: str, *, commit: bool, reason: str = "", wait_s: float = 0.0
+    ) -> pb.Status:
+        """Ask for a decision. The first one wins, so **read the state**, which may be `UNKNOWN`.
+
+        Raises RevisionConflictError for an open transaction that was restored from a backup.
+        """
+        request = pb.DecideRequest(
+            namespace=self.namespace,
+            id=transaction_id,
+            commit=commit,
+            reason=validation.short_reason(reason),
+            wait_ms=_wait_ms(wait_s),
+        )
+        return await self._about(transaction_id, "decide", request, pb.Status, request.wait_ms)
+
+    async def status(
+        self, transaction_id: str, *, wait_s: float = 0.0, resource: str = ""
+    ) -> pb.Status:
+        """Return a transaction's status. A participant names a `resource` that it may serve."""
+        request = pb.StatusRequest(
+            namespace=self.namespace, id=transaction_id, wait_ms=_wait_ms(wait_s), resource=resource
+        )
+        return await self._about(transaction_id, "status", request, pb.Status, request.wait_ms)
+
+    async def check_locks(
+        self, resource: str, rows: Iterable[str], *, xid: str = "", domain: str = ""
+    ) -> pb.Lock | None:
+        """Return a lock on one of the rows that a transaction other than `xid` holds."""
+        namespace = self.namespace
+        request = pb.CheckLocksRequest(
+            namespace=namespace, id=xid, domain=domain, resource=resource, rows=rows
+        )
+        validation.check_size(request.ByteSize())
+        shard = shard_of_id(namespace, xid) if xid else shard_of_domain(namespace, domain)
+        response = await self.ask("check_locks", request, pb.JoinResponse, shard)
+        return response.conflict if response.HasField("conflict") else None
+
+    async def intervene(
+        self, transaction_id: str, action: pb.InterveneRequest.Action, number: int = 0
+    ) -> pb.Status:
+        """Retry, abort or settle an unfinished transaction, as an operator."""
+        request = pb.InterveneRequest(
+            namespace=self.namespace, id=transaction_id, action=action, number=number
+        )
+        return await self._about(transaction_id, "intervene", request, pb.Status)
+
+    async def _about(
+        self, name: str, operation: str, request: Message, answer: type[M], wait_ms: int = 0
+    ) -> M:
+        shard = shard_of_id(self.namespace, name)
+        return await self.ask(operation, request, answer, shard, wait_ms)
+
+    async def ask(
+        self, operation: str, request: Message, answer: type[M], shard: ShardId, wait_ms: int = 0
+    ) -> M:
+        """Send a request to the primary of a shard."""
+        timeout_s = self._timeout_s + wait_ms / 1000
+        return await self.client.ask(
+            operation, request, answer, key=route_to(shard), repeatable=True, timeout=timeout_s
+        )
+
+
+def _wait_ms(wait_s: float) -> int:
+    return int(min(max(wait_s, 0.0) * 1000, limits.WAIT_MS_MAX))
+
+
+def _timeout_ms(timeout_s: float) -> int:
+    """Convert a time-out; the node rejects one that is out of range."""
+    return round(min(timeout_s * 1000, limits.TIMEOUT_MS_MAX + 1)) if timeout_s > 0 else 0

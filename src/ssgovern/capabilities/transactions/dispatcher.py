@@ -1,0 +1,315 @@
+"""Decides which worker gets which order, and when an order is repeated.
+
+Pure. All state is soft: a new primary derives it again from its shards' transactions, so delivery
+is at least once. Invariant: each due order is in exactly one place. It is in a queue, or leased to
+a worker, or paused after a failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple
+
+from ssgovern.capabilities.transactions import limits, progress
+from ssgovern.capabilities.transactions.timers import Timers
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+WorkerId = tuple[bytes, int]
+"""The id of a worker's session, and its number there."""
+_Route = tuple[str, str, str, str]
+"""Workers that may get an order: a namespace, a resource, and a level with its name."""
+_PROCESS, _APPLICATION, _ANY = "process", "application", "any"
+
+
+class Attempts(NamedTuple):
+    """What the primary knows of the attempts to carry out an order."""
+
+    failures: int
+    last_error: str
+    has_worker: bool
+
+
+class _Order:
+    __slots__ = ("encoded", "failures", "last_error", "place", "route", "routes", "worker")
+
+    def __init__(self, encoded: bytes, routes: tuple[_Route, ...]) -> None:
+        self.encoded = encoded
+        """A `TakeResponse` with only this order. Responses are concatenations of these."""
+        self.routes = routes
+        """The preferred workers first."""
+        self.route: _Route | None = None
+        self.worker: _Worker | None = None
+        self.place: dict[_Order, None] = {}
+        """The queue, the worker's leases or the paused orders that list this order."""
+        self.failures = 0
+        self.last_error = ""
+
+
+class _Worker:
+    __slots__ = ("id", "leases", "offers", "room", "routes")
+
+    def __init__(self, worker_id: WorkerId) -> None:
+        self.id = worker_id
+        self.offers = b""
+        self.routes: dict[_Route, None] = {}
+        self.room = 0
+        """How many orders its waiting request accepts; 0 if no request waits."""
+        self.leases: dict[_Order, None] = {}
+
+
+class Dispatcher:
+    """The orders of all shards that one node leads. Times are monotonic."""
+
+    def __init__(self) -> None:
+        self._orders: dict[str, dict[tuple[int, int], _Order]] = {}
+        """By transaction, then by kind and branch."""
+        self._workers: dict[WorkerId, _Worker] = {}
+        self._serving: dict[_Route, dict[_Worker, None]] = {}
+        self._queues: dict[_Route, dict[_Order, None]] = {}
+        self._parked: dict[_Route, dict[_Order, None]] = {}
+        """The queues of routes that have no worker."""
+        self._paused: dict[tuple[str, str], dict[_Order, None]] = {}
+        self._repeats: Timers[_Order] = Timers()
+        self._absences: Timers[_Worker] = Timers()
+        self.sent = self.failed = 0
+
+    def __repr__(self) -> str:
+        return f"<Dispatcher transactions={len(self._orders)} workers={len(self._workers)}>"
+
+    @property
+    def needs_ticks(self) -> bool:
+        """Whether `tick` has work ahead."""
+        return bool(self._repeats or self._absences)
+
+    # --- transactions ----------------------------------------------------------------------
+
+    def follow(self, key: str, transaction: pb.Transaction) -> bool:
+        """Bring a transaction's orders up to date; return whether any is due."""
+        before = self._orders.pop(key, None) or {}
+        now: dict[tuple[int, int], _Order] = {}
+        for kind, branch in progress.due(transaction):
+            name = kind, branch.number
+            order = before.pop(name, None)
+            if order is None:
+                order = _order_of(transaction, kind, branch)
+                self._enqueue(order)
+            now[name] = order
+        for order in before.values():
+            self._withdraw(order)
+        if now:
+            self._orders[key] = now
+        elif not self._orders:
+            # A dict keeps its largest table until it is cleared.
+            self._orders.clear()
+        return bool(now)
+
+    def drop(self, key: str) -> None:
+        """Forget a transaction's orders, with their failures and pauses."""
+        for order in self._orders.pop(key, {}).values():
+            self._withdraw(order)
+
+    def attempts(self, key: str) -> dict[int, Attempts]:
+        """Describe a transaction's due orders, by branch."""
+        return {
+            number: Attempts(
+                order.failures,
+                order.last_error,
+                order.worker is not None or any(each in self._serving for each in order.routes),
+            )
+            for (_, number), order in self._orders.get(key, {}).items()
+        }
+
+    # --- workers ---------------------------------------------------------------------------
+
+    def offers_of(self, worker_id: WorkerId) -> bytes | None:
+        """Return the encoded offers of a present worker."""
+        worker = self._workers.get(worker_id)
+        return None if worker is None else worker.offers
+
+    def served(self) -> dict[tuple[str, str], int]:
+        """Return how many processes serve each namespace and resource."""
+        counts: dict[tuple[str, str], int] = {}
+        for route in self._serving:
+            if route[2] == _PROCESS:
+                counts[route[:2]] = counts.get(route[:2], 0) + 1
+        return counts
+
+    def on_offers(self, worker_id: WorkerId, encoded: bytes, offers: Iterable[pb.Offer]) -> None:
+        """Set what a worker serves. A new offer ends the pauses of its resource's orders."""
+        worker = self._workers.setdefault(worker_id, _Worker(worker_id))
+        worker.offers = encoded
+        self._set_routes(worker, {route: None for each in offers for route in _routes_of(each)})
+
+    def on_poll(self, worker_id: WorkerId, room: int) -> None:
+        """Note that a worker waits for orders."""
+        worker = self._workers[worker_id]
+        worker.room = room
+        self._absences.cancel(worker)
+
+    def on_poll_ended(self, worker_id: WorkerId, now_ms: float) -> None:
+        """Note that a worker's request was answered."""
+        worker = self._workers[worker_id]
+        worker.room = 0
+        self._absences.set(worker, now_ms + limits.WORKER_ABSENT_MS)
+
+    def on_disconnected(self, worker_id: WorkerId) -> None:
+        """Give the orders of a worker to other workers at once."""
+        worker = self._workers[worker_id]
+        self._remove(worker)
+        for order in list(worker.leases):
+            self._enqueue(order)
+
+    def on_failed(self, worker_id: WorkerId, key: str, answer: pb.Answer, now_ms: float) -> None:
+        """Pause an order whose worker asks for a retry."""
+        order = self._orders.get(key, {}).get((answer.kind, answer.number))
+        if order is not None and order.worker is not None and order.worker.id == worker_id:
+            self._pause(order, answer.reason, now_ms)
+
+    def take_deliveries(self, now_ms: float) -> dict[WorkerId, bytes]:
+        """Lease queued orders to waiting workers; return each one's encoded `TakeResponse`."""
+        given: dict[_Worker, bytearray] = {}
+        for route, queue in list(self._queues.items()):
+            workers = self._serving[route]
+            waiting = [each for each in workers if each.room]
+            for index, worker in enumerate(waiting):
+                if not queue:
+                    break
+                share = -(-len(queue) // (len(waiting) - index))
+                response = given.setdefault(worker, bytearray())
+                for order in list(islice(queue, min(share, worker.room))):
+                    self._lease(order, worker, now_ms)
+                    response += order.encoded
+                    worker.room = worker.room - 1 if len(response) < limits.TAKE_BYTES_MAX else 0
+                    if not worker.room:
+                        break
+                # Workers take turns, and so do queues.
+                workers[worker] = workers.pop(worker)
+            if queue and waiting:
+                self._queues[route] = self._queues.pop(route)
+        for worker in given:
+            self.on_poll_ended(worker.id, now_ms)
+        return {worker.id: bytes(response) for worker, response in given.items()}
+
+    def tick(self, now_ms: float) -> None:
+        """End leases and pauses, and stop waiting for absent workers."""
+        for worker in self._absences.take_due(now_ms, limits.WORK_PER_TURN_MAX):
+            # It keeps its leases, because it may only be busy with them.
+            self._remove(worker)
+        for order in self._repeats.take_due(now_ms, limits.WORK_PER_TURN_MAX):
+            if order.worker is None:
+                self._enqueue(order)
+            else:
+                self._pause(order, f"no answer in {limits.ORDER_LEASE_MS // 1000} s", now_ms)
+
+    def _remove(self, worker: _Worker) -> None:
+        self._absences.cancel(worker)
+        del self._workers[worker.id]
+        self._set_routes(worker, {})
+
+    def _set_routes(self, worker: _Worker, routes: dict[_Route, None]) -> None:
+        before, worker.routes = worker.routes, routes
+        moved: list[_Order] = []
+        for route in routes:
+            if route not in before:
+                self._serving.setdefault(route, {})[worker] = None
+                moved += self._parked.pop(route, ())
+                moved += self._paused.pop(route[:2], ())
+        for route in before:
+            if route not in routes:
+                del self._serving[route][worker]
+                if not self._serving[route]:
+                    del self._serving[route]
+                    moved += self._queues.pop(route, ())
+        for order in moved:
+            self._enqueue(order)
+
+    # --- the places of an order ------------------------------------------------------------
+
+    def _enqueue(self, order: _Order) -> None:
+        self._withdraw(order)
+        for route in order.routes:
+            if route in self._serving:
+                order.place = self._queues.setdefault(route, {})
+                break
+        else:
+            order.place = self._parked.setdefault(route, {})
+        order.route = route
+        order.place[order] = None
+
+    def _lease(self, order: _Order, worker: _Worker, now_ms: float) -> None:
+        self._withdraw(order)
+        order.worker, order.place = worker, worker.leases
+        order.place[order] = None
+        self._repeats.set(order, now_ms + limits.ORDER_LEASE_MS)
+        self.sent += 1
+
+    def _pause(self, order: _Order, error: str, now_ms: float) -> None:
+        self._withdraw(order)
+        pause_ms = min(limits.PAUSE_MS_MIN << min(order.failures, 16), limits.PAUSE_MS_MAX)
+        order.failures, order.last_error = order.failures + 1, error
+        order.place = self._paused.setdefault(order.routes[0][:2], {})
+        order.place[order] = None
+        self._repeats.set(order, now_ms + pause_ms)
+        self.failed += 1
+
+    def _withdraw(self, order: _Order) -> None:
+        place, route = order.place, order.route
+        if order not in place:
+            return
+        del place[order]
+        if route is None:
+            self._repeats.cancel(order)
+            if not place and self._paused.get(order.routes[0][:2]) is place:
+                del self._paused[order.routes[0][:2]]
+        elif not place:
+            for queues in (self._queues, self._parked):
+                if queues.get(route) is place:
+                    del queues[route]
+        order.route = order.worker = None
+
+    def validate(self) -> None:
+        """Assert every invariant. For tests."""
+        orders = {order for each in self._orders.values() for order in each.values()}
+        places = [*self._queues.values(), *self._parked.values(), *self._paused.values()]
+        listed = [order for place in places for order in place]
+        assert all(places), "an empty place was kept"
+        assert len(listed) == len({*listed}), "an order is in two places"
+        assert {*listed} == {order for order in orders if order.worker is None}
+        assert all(order in order.place for order in orders)
+        assert self._queues.keys() <= self._serving.keys()
+        assert not self._parked.keys() & self._serving.keys()
+
+
+def _routes_of(offer: pb.Offer) -> Iterable[_Route]:
+    yield offer.namespace, offer.resource, _PROCESS, f"{offer.application} {offer.process}"
+    yield offer.namespace, offer.resource, _APPLICATION, offer.application
+    if offer.application:
+        yield offer.namespace, offer.resource, _ANY, ""
+
+
+def _order_of(transaction: pb.Transaction, kind: pb.OrderKind, branch: pb.Branch) -> _Order:
+    namespace, resource, mode = transaction.namespace, branch.resource, branch.mode
+    application, process = branch.application, branch.process
+    routes: tuple[_Route, ...] = ((namespace, resource, _APPLICATION, application),)
+    if process:
+        routes = ((namespace, resource, _PROCESS, f"{application} {process}"), *routes)
+    if mode == pb.AT and application:
+        routes = (*routes, (namespace, resource, _ANY, ""))
+    response = pb.TakeResponse()
+    response.orders.add(
+        namespace=namespace,
+        id=transaction.id,
+        number=branch.number,
+        kind=kind,
+        resource=resource,
+        payload=branch.payload,
+        mode=mode,
+        application=application,
+        process=process,
+        began_ms=transaction.began_ms,
+        deadline_ms=transaction.deadline_ms,
+        traceparent=transaction.traceparent,
+        name=transaction.name,
+    )
+    return _Order(response.SerializeToString(), routes)

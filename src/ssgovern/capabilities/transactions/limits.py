@@ -1,0 +1,49 @@
+"""The limits and times of transactions."""
+
+# These decide the effect of log entries, so changing one changes the log's format.
+BRANCHES_MAX = 1_000
+TRANSACTION_BYTES_MAX = 4 << 20
+"""A transaction with all its payloads and locks."""
+ENDED_IDS_MAX = 10_000
+"""About this many outcomes of sagas and messages are kept in each shard."""
+ENDED_REASONS_MAX = 100
+
+STEPS_MAX = 100
+PAYLOAD_BYTES_MAX = 64 << 10
+REQUEST_BYTES_MAX = 900 << 10
+"""A request that becomes a log entry must fit into a frame and into a record of the WAL."""
+ID_BYTES_MAX = 128
+RESOURCE_BYTES_MAX = 512
+TEXT_BYTES_MAX = 256
+"""Names of transactions, applications and processes."""
+REASON_CHARS_MAX = 500
+TIMEOUT_MS_MAX = 7 * 86_400_000
+
+UNFINISHED_MAX = 200_000
+UNFINISHED_BYTES_MAX = 128 << 20
+"""Beyond these two, a shard rejects `begin` and `join`."""
+NODE_UNFINISHED_BYTES_MAX = 512 << 20
+"""The same for all shards that a node leads."""
+
+XID_KEPT_MS = 300_000
+"""Seata's clients repeat a commit for up to 150 s."""
+ID_KEPT_MS = 3_600_000
+FORGET_EVERY_MS = 30_000
+
+WAIT_MS_MAX = 30_000
+LOCK_WAIT_MS = 100
+ORDER_LEASE_MS = 15_000
+"""How long one worker has an order before it is repeated."""
+PAUSE_MS_MIN = 1_000
+PAUSE_MS_MAX = 60_000
+STUCK_AFTER_MS = 300_000
+WORKER_ABSENT_MS = 3_000
+"""A worker that has not asked for orders for this long is no longer waited for."""
+WORKERS_PER_SESSION_MAX = 64
+OFFERS_MAX = 20_000
+ORDERS_PER_TAKE_MAX = 256
+TAKE_BYTES_MAX = 1 << 20
+ANSWERS_MAX = 256
+TICK_MS = 250
+WORK_PER_TURN_MAX = 2_000
+"""The transactions that one turn of the event loop takes over, times out or lists."""

@@ -1,0 +1,313 @@
+"""The native operations of initiators, participants and workers, and the rights that they need.
+
+`transactions-serve` is granted by resource; the other rights are granted for a whole namespace.
+Every operation may be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.transactions import limits, progress, validation
+from ssgovern.capabilities.transactions.ids import (
+    BEGIN,
+    SERVE,
+    SETTLE,
+    key_of,
+    shard_of_domain,
+    shard_of_id,
+)
+from ssgovern.capabilities.transactions.service import TransactionService
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
+from ssgovern.replication.primary import Proposal
+from ssgovern.wire.codec import decode
+from ssgovern.wire.pb import model_pb2
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+_Waiting = pb.BeginRequest | pb.DecideRequest | pb.StatusRequest
+
+
+class _Then:
+    """Passes the encoded result of a held request's entry to a function, or sends its error."""
+
+    __slots__ = ("_call", "_then")
+
+    def __init__(self, call: NativeRequest[Any], then: Callable[[bytes], None]) -> None:
+        self._call, self._then = call, then
+
+    def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
+        if outcome.error is not None:
+            self._call.release(outcome.error)
+        else:
+            _attempt(self._call, partial(self._then, outcome.encoded))
+
+
+def _attempt(call: NativeRequest[Any], step: Callable[[], None]) -> None:
+    try:
+        step()
+    except SsGovernError as error:
+        call.release(error)
+
+
+def _until_ms(call: NativeRequest[Any]) -> float:
+    wait_ms: int = call.request.wait_ms
+    return call.now_ms + min(wait_ms, limits.WAIT_MS_MAX)
+
+
+def _propose(call: NativeRequest[Any], shard: ShardId, entry: pb.Entry, *, waits: bool) -> None:
+    """Answer with the entry's result or, if the caller waits, with the later status."""
+    service: TransactionService = call.service
+    then: Callable[[bytes], None] = call.release
+    if waits:
+        then = partial(_await_effect, call, shard, _until_ms(call))
+    call.hold()
+    _attempt(call, partial(service.propose, shard, entry, _Then(call, then)))
+
+
+def _await_effect(call: NativeRequest[Any], shard: ShardId, until_ms: float, _: bytes) -> None:
+    service: TransactionService = call.service
+    request: _Waiting = call.request
+    key = key_of(request.namespace, request.id)
+
+    def answer() -> None:
+        call.release(service.part(shard).status(request.namespace, request.id))
+
+    transaction = service.part(shard).find(key)
+    if transaction is None or progress.has_taken_effect(transaction):
+        answer()
+    else:
+        service.wait(call, key, until_ms, progress.has_taken_effect, answer)
+
+
+# --- initiators --------------------------------------------------------------------------------
+
+
+def _begin(call: NativeRequest[pb.BeginRequest]) -> None:
+    service: TransactionService = call.service
+    begin = call.request
+    validation.check_begin(begin)
+    entry = pb.Entry(begin=begin)
+    if is_joined := begin.pattern == pb.JOINED:
+        shard = shard_of_domain(begin.namespace, begin.domain)
+        entry.number_min = service.number_min(shard)
+    else:
+        shard = shard_of_id(begin.namespace, begin.id)
+    part = service.part(shard)
+    try:
+        service.check_room(part)
+    except LimitExceededError:
+        # A repeat adds nothing, and its sender must not conclude that the saga never began.
+        if is_joined or not part.status(begin.namespace, begin.id).state:
+            raise
+    _propose(call, shard, entry, waits=begin.wait_ms > 0 and not is_joined)
+
+
+def _decide(call: NativeRequest[pb.DecideRequest]) -> None:
+    decide = call.request
+    validation.check_id(decide.namespace, decide.id)
+    decide.cause, decide.reason = pb.INITIATOR, validation.short_reason(decide.reason)
+    shard = shard_of_id(decide.namespace, decide.id)
+    _propose(call, shard, pb.Entry(decide=decide), waits=decide.wait_ms > 0)
+
+
+def _status(call: NativeRequest[pb.StatusRequest]) -> None:
+    service: TransactionService = call.service
+    request = call.request
+    validation.check_id(request.namespace, request.id)
+    right = SERVE if request.resource else BEGIN
+    call.check(right, ServiceKey(request.namespace, DEFAULT_GROUP, request.resource or "*"))
+    shard = shard_of_id(request.namespace, request.id)
+    if request.wait_ms:
+        call.hold()
+        _attempt(call, partial(_await_effect, call, shard, _until_ms(call), b""))
+    else:
+        call.reply(service.part(shard).status(request.namespace, request.id))
+
+
+# --- participants ------------------------------------------------------------------------------
+
+
+class _Joining:
+    """A join, which waits and tries again while one of its rows is locked."""
+
+    __slots__ = ("_call", "_shard", "_until_ms")
+
+    def __init__(self, call: NativeRequest[pb.JoinRequest]) -> None:
+        self._call, self._until_ms = call, _until_ms(call)
+        self._shard = shard_of_id(call.request.namespace, call.request.id)
+
+    def attempt(self) -> None:
+        call, join = self._call, self._call.request
+        service: TransactionService = call.service
+        part, branch = service.part(self._shard), join.branch
+        service.check_room(part)
+        lock = part.conflict(join.namespace, join.id, branch.resource, branch.rows)
+        # If the transaction is not open, the entry's error says so.
+        if lock is None or part.status(join.namespace, join.id).state != pb.OPEN:
+            entry = pb.Entry(join=join, number_min=service.number_min(self._shard))
+            service.propose(self._shard, entry, _Then(call, self._on_applied))
+        else:
+            self._on_conflict(lock)
+
+    def _on_applied(self, encoded: bytes) -> None:
+        response = pb.JoinResponse.FromString(encoded)
+        if response.number:
+            self._call.release(encoded)
+        else:
+            self._on_conflict(response.conflict)
+
+    def _on_conflict(self, lock: pb.Lock) -> None:
+        call = self._call
+        service: TransactionService = call.service
+        # A holder that is undoing needs the database's row lock, which the joiner holds.
+        if lock.holder_state == pb.OPEN and call.now_ms + 1 < self._until_ms:
+            holder = key_of(call.request.namespace, lock.holder)
+            service.wait(call, holder, self._until_ms, _is_decided, self.attempt)
+        else:
+            service.lock_conflicts += 1
+            call.release(pb.JoinResponse(conflict=lock))
+
+
+def _is_decided(transaction: pb.Transaction) -> bool:
+    return transaction.state != pb.OPEN
+
+
+def _join(call: NativeRequest[pb.JoinRequest]) -> None:
+    validation.check_join(call.request)
+    call.hold()
+    _attempt(call, _Joining(call).attempt)
+
+
+def _report(call: NativeRequest[pb.ReportRequest]) -> None:
+    report = call.request
+    validation.check_xid(report.namespace, report.id)
+    validation.check_resource(report.resource)
+    validation.check_payload(report.payload)
+    _propose(call, shard_of_id(report.namespace, report.id), pb.Entry(report=report), waits=False)
+
+
+def _check_locks(call: NativeRequest[pb.CheckLocksRequest]) -> None:
+    service: TransactionService = call.service
+    request, namespace = call.request, call.request.namespace
+    shard = (
+        shard_of_id(namespace, request.id)
+        if request.id
+        else shard_of_domain(namespace, request.domain)
+    )
+    lock = service.part(shard).conflict(namespace, request.id, request.resource, request.rows)
+    call.reply(pb.JoinResponse(conflict=lock))
+
+
+# --- workers -----------------------------------------------------------------------------------
+
+
+def _take(call: NativeRequest[pb.TakeRequest]) -> None:
+    service: TransactionService = call.service
+    request, encoded = call.request, call.request.offers
+    worker = call.session_id, request.worker
+    is_new = service.dispatcher.offers_of(worker) != encoded
+    # Rights may have changed, even if the offers have not.
+    offers = _offers(call) if is_new or call.reach_of(SERVE) is not None else []
+    service.check_poll(worker)
+    call.hold()
+    call.keep_unparked()
+    if is_new:
+        service.dispatcher.on_offers(worker, encoded, offers)
+    room = min(request.room, limits.ORDERS_PER_TAKE_MAX)
+    service.poll(call, worker, room, min(request.wait_ms, limits.WAIT_MS_MAX))
+
+
+def _offers(call: NativeRequest[pb.TakeRequest]) -> list[pb.Offer]:
+    offers = decode(pb.Offers, call.request.offers).offers
+    if len(offers) > limits.OFFERS_MAX:
+        raise LimitExceededError(
+            f"a worker has at most {limits.OFFERS_MAX} offers", limit=limits.OFFERS_MAX
+        )
+    for offer in offers:
+        check_name("namespace", offer.namespace)
+        validation.check_resource(offer.resource)
+        check_text("application", offer.application, limits.TEXT_BYTES_MAX)
+        check_text("process", offer.process, limits.TEXT_BYTES_MAX)
+        call.check(SERVE, ServiceKey(offer.namespace, DEFAULT_GROUP, offer.resource))
+    return list(offers)
+
+
+def _finish(call: NativeRequest[pb.FinishRequest]) -> None:
+    service: TransactionService = call.service
+    answers, worker = call.request.answers, (call.session_id, call.request.worker)
+    if len(answers) > limits.ANSWERS_MAX:
+        raise LimitExceededError(
+            f"send at most {limits.ANSWERS_MAX} answers at once", limit=limits.ANSWERS_MAX
+        )
+    for namespace, resource in dict.fromkeys((each.namespace, each.resource) for each in answers):
+        call.check(SERVE, ServiceKey(namespace, DEFAULT_GROUP, resource))
+    entries: dict[ShardId, pb.Entry] = {}
+    for answer in answers:
+        result = answer.result
+        if result != pb.OK:
+            answer.reason = validation.short_reason(answer.reason)
+        if result in (pb.OK, pb.REFUSED) or (result == pb.NEVER and answer.kind != pb.CHECK):
+            shard = shard_of_id(answer.namespace, answer.id)
+            if shard not in entries:
+                entries[shard] = pb.Entry()
+            entries[shard].finish.answers.append(answer)
+        else:
+            key = key_of(answer.namespace, answer.id)
+            service.dispatcher.on_failed(worker, key, answer, call.now_ms)
+    for shard, entry in entries.items():
+        service.try_propose(shard, entry)
+    call.reply(pb.FinishResponse())
+
+
+# --- operators ---------------------------------------------------------------------------------
+
+
+def _intervene(call: NativeRequest[pb.InterveneRequest]) -> None:
+    service: TransactionService = call.service
+    request = call.request
+    validation.check_id(request.namespace, request.id)
+    if request.action not in request.Action.values():
+        raise InvalidArgumentError(f"action {request.action} is not known here", field="action")
+    shard = shard_of_id(request.namespace, request.id)
+    action, target = (
+        request.Action.Name(request.action).lower(),
+        f"{request.namespace}/{request.id}",
+    )
+
+    def answer(_proposal: Proposal, outcome: Outcome) -> bytes:
+        if request.action == request.RETRY:
+            service.start_afresh(shard, key_of(request.namespace, request.id))
+        call.note(target, action=action, detail=f"branch {request.number}" * (request.number > 0))
+        return outcome.encoded
+
+    propose = partial(service.propose, shard, pb.Entry(intervene=request))
+    call.propose(propose, answer, target, action=action)
+
+
+def whole_namespace(request: Any) -> model_pb2.ServiceKey:
+    """Return the key that only a grant for all of the request's namespace matches."""
+    return model_pb2.ServiceKey(namespace=request.namespace, group=DEFAULT_GROUP, service="*")
+
+
+def _resource(
+    request: pb.JoinRequest | pb.ReportRequest | pb.CheckLocksRequest,
+) -> model_pb2.ServiceKey:
+    name = request.branch.resource if isinstance(request, pb.JoinRequest) else request.resource
+    return model_pb2.ServiceKey(namespace=request.namespace, group=DEFAULT_GROUP, service=name)
+
+
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    "begin": NativeOperation(pb.BeginRequest, _begin, BEGIN, whole_namespace),
+    "decide": NativeOperation(pb.DecideRequest, _decide, BEGIN, whole_namespace),
+    "status": NativeOperation(pb.StatusRequest, _status, ""),
+    "join": NativeOperation(pb.JoinRequest, _join, SERVE, _resource),
+    "report": NativeOperation(pb.ReportRequest, _report, SERVE, _resource),
+    "check_locks": NativeOperation(pb.CheckLocksRequest, _check_locks, SERVE, _resource),
+    "take": NativeOperation(pb.TakeRequest, _take, SERVE),
+    "finish": NativeOperation(pb.FinishRequest, _finish, SERVE),
+    "intervene": NativeOperation(pb.InterveneRequest, _intervene, SETTLE, whole_namespace),
+}

@@ -1,0 +1,177 @@
+"""A worker: takes orders from every node, and sends the answers back in batches.
+
+Knows nothing of what an order means. Invariants: at most `room` orders of one node are being
+handled at a time; one worker never handles two copies of an order at the same time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+
+from ssgovern.capabilities.transactions import limits, validation
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.errors import ClosedError, Retry, SsGovernError
+from ssgovern.model import NodeId
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.codec import encode
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+_logger = logging.getLogger("ssgovern.transactions")
+
+Handler = Callable[[pb.Order], Awaitable[tuple[pb.Result, str]]]
+"""Carries out an order; returns the result and, unless that is `OK`, the reason."""
+_POLL_MS = 10_000
+_ANSWER_S = 5.0
+_AGAIN_S = 0.5
+_REJECTED_AGAIN_S = 5.0
+
+
+class _NodeWork:
+    """A worker's exchange with one node."""
+
+    def __init__(self, node: NodeId) -> None:
+        self.node = node
+        self.is_live = True
+        self.handling = 0
+        self.is_polling = False
+        self.sent_offers = b""
+        self.answers: list[pb.Answer] = []
+        self.may_poll, self.has_answers = asyncio.Event(), asyncio.Event()
+
+
+class Worker:
+    """Serves resources while `run` runs. If the handler raises, `run` ends with that error."""
+
+    def __init__(self, client: CapabilityClient, handle: Handler, *, room: int = 64) -> None:
+        self._client, self._handle, self._room = client, handle, room
+        self._id = int.from_bytes(client.runtime.random_bytes(8), "big")
+        self._offers = b""
+        self._nodes: dict[NodeId, _NodeWork] = {}
+        self._handling: dict[tuple[str, str, int, int], _NodeWork] = {}
+        """The orders in progress, each with the node that sent it last."""
+        self._has_offers = asyncio.Event()
+        self.rejection: SsGovernError | None = None
+        """Why a node rejects this worker, such as a missing right. The worker keeps asking."""
+
+    def offer(self, offers: Iterable[pb.Offer]) -> None:
+        """Replace what this worker serves, at any time. Call it on the client's event loop."""
+        encoded = encode(pb.Offers(offers=offers))
+        validation.check_size(len(encoded))
+        self._offers = encoded
+        self._has_offers.set()
+        for work in self._nodes.values():
+            work.may_poll.set()
+
+    async def run(self) -> None:
+        """Serve until cancelled, or until the client is closed. Waits for the first `offer`."""
+        await self._has_offers.wait()
+        try:
+            async with TaskGroup() as tasks:
+                while not self._client.is_closed:
+                    self._follow_nodes(tasks)
+                    await asyncio.sleep(_AGAIN_S if self._nodes else 0.05)
+                raise ClosedError("the client is closed")
+        except* ClosedError:
+            _logger.debug("a worker ends, because its client is closed")
+        finally:
+            self._nodes.clear()
+
+    def _follow_nodes(self, tasks: TaskGroup) -> None:
+        live = self._client.live_nodes()
+        for node in live:
+            if node not in self._nodes:
+                work = self._nodes[node] = _NodeWork(node)
+                tasks.create_task(self._keep_polling(work, tasks), name="orders")
+                tasks.create_task(self._keep_answering(work), name="answers")
+        for node in [each for each in self._nodes if each not in live]:
+            work = self._nodes.pop(node)
+            work.is_live = False
+            work.may_poll.set()
+            work.has_answers.set()
+
+    async def _keep_polling(self, work: _NodeWork, tasks: TaskGroup) -> None:
+        polls = 0
+
+        async def poll(number: int) -> None:
+            try:
+                await self._poll(work, tasks)
+            finally:
+                if number == polls:
+                    work.is_polling = False
+                    work.may_poll.set()
+
+        while work.is_live:
+            work.may_poll.clear()
+            # A request with new offers makes the node answer the one that is waiting.
+            is_outdated = work.sent_offers != self._offers
+            if work.handling < self._room and (is_outdated or not work.is_polling):
+                polls, work.is_polling, work.sent_offers = polls + 1, True, self._offers
+                tasks.create_task(poll(polls), name="take")
+            await work.may_poll.wait()
+
+    async def _poll(self, work: _NodeWork, tasks: TaskGroup) -> None:
+        room = max(self._room - work.handling, 0)
+        request = pb.TakeRequest(worker=self._id, offers=self._offers, room=room, wait_ms=_POLL_MS)
+        try:
+            response = await self._client.ask_node(
+                work.node, "take", request, pb.TakeResponse, timeout=_POLL_MS / 1000 + _ANSWER_S
+            )
+        except ClosedError:
+            raise
+        except SsGovernError as error:
+            is_rejected = error.retry is Retry.NEVER
+            if is_rejected and str(error) != str(self.rejection):
+                _logger.warning("this process gets no orders of transactions: %s", error)
+                self.rejection = error
+            await asyncio.sleep(_REJECTED_AGAIN_S if is_rejected else _AGAIN_S)
+            return
+        self.rejection = None
+        for order in response.orders:
+            name = order.namespace, order.id, order.number, order.kind
+            if name not in self._handling:
+                work.handling += 1
+                tasks.create_task(self._carry_out(work, name, order), name="order")
+            self._handling[name] = work
+
+    async def _carry_out(
+        self, work: _NodeWork, name: tuple[str, str, int, int], order: pb.Order
+    ) -> None:
+        try:
+            result, reason = await self._handle(order)
+        finally:
+            asker = self._handling.pop(name)
+            work.handling -= 1
+        asker.answers.append(
+            pb.Answer(
+                namespace=name[0],
+                id=name[1],
+                number=name[2],
+                kind=order.kind,
+                resource=order.resource,
+                result=result,
+                reason=reason and validation.short_reason(reason),
+            )
+        )
+        asker.has_answers.set()
+        if not work.is_polling or work.sent_offers != self._offers:
+            work.may_poll.set()
+
+    async def _keep_answering(self, work: _NodeWork) -> None:
+        while work.is_live:
+            await work.has_answers.wait()
+            work.has_answers.clear()
+            while work.answers:
+                request = pb.FinishRequest(
+                    worker=self._id, answers=work.answers[: limits.ANSWERS_MAX]
+                )
+                del work.answers[: limits.ANSWERS_MAX]
+                try:
+                    await self._client.ask_node(
+                        work.node, "finish", request, pb.FinishResponse, timeout=_ANSWER_S
+                    )
+                except ClosedError:
+                    raise
+                except SsGovernError as error:
+                    _logger.debug("answers were lost, so their orders will be repeated: %s", error)
