@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from forked import run_forked
 from processes import free_port
 from telemetry import CollectorProcess, Watched
 from waiting import wait_until
@@ -82,6 +83,16 @@ def test_every_line_arrives_once_and_in_order(node: Watched, tmp_path: Path) -> 
         "Traceback (most recent": "error",
     }
     assert others["库存不足"]["attributes"]["order"] == "7"
+
+    def shown(*arguments: str) -> list[str]:
+        done = run_forked("telemetry", *arguments, "-s", node.node.address)
+        return [" ".join(each.split()) for each in done.stdout.splitlines()]
+
+    assert shown("exceptions")[1].startswith("ZeroDivisionError 1 ")
+    assert sum(int(each.split()[2]) for each in shown("logs", "--histogram")[1:]) == 304
+    assert [each[-8:] for each in shown("logs", "LINE", "29", "--limit", "2")] == printed[-2:]
+    before, hit, after, _ = shown("logs", '"line 100"', "--context", "1")
+    assert (before[-2:], hit[0], after[-3:]) == ("99", ">", "101")
 
 
 def test_a_terminal_stays_one_and_nothing_waits_for_a_collector() -> None:
