@@ -25,6 +25,8 @@ from ssgovern.api.http.operations import DOCUMENT_PATH, OPERATIONS
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import STATUSES
+from ssgovern.capabilities.rollouts.ledger import item_of
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.errors import DeadlineExceededError, ErrorCode
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.wire.frames import MessageType
@@ -529,6 +531,11 @@ def test_responses_match_their_schemas(operation: Operation, site: Site) -> None
     release = "/api/v1/namespaces/prod/config-releases/default/orders"
     items = [{"name": "a.txt", "content": "1"}]
     assert site.ask(release, "PUT", json={"items": items}).status_code == 201
+    plan = RolloutPlan(to="v2")
+    rollout = Rollout(
+        **ORDERS._asdict(), number=1, plan=plan, started_ms=1, since_ms=1, state="proposed"
+    )
+    site.publish(rollout.model_dump_json(), ServiceKey("ssg-system", "default", item_of(ORDERS)))
     site.rig.configuration.is_protected = lambda _: True
     site.publish("y")
     names = {"namespace": "prod", "group": "default", "service": "orders", "item": "orders"}

@@ -162,6 +162,7 @@ PARTS: dict[str, Message] = {
         item=KEY,
         version=pb.ConfigVersion(keep=pb.ConfigKeep(type=True, description=True, labels=True)),
     ),
+    "config-publish-request-approved": pb.PublishConfigRequest(item=KEY, approved=True),
     "record-config-purged": pb.ConfigEntry(purged=pb.ConfigPurged(item=KEY, before=299)),
     "config-purge-response": pb.PurgeConfigResponse(versions=98, oldest=299),
     "config-search-request": pb.ListConfigRequest(search="pool", with_left_out=True),

@@ -103,8 +103,10 @@ def _validated(
         # Accept ciphertext only from nodes. Otherwise a client could submit ciphertext from an old
         # backup and have this node decrypt it.
         version.key_id = ""
-        request.approved = False
-    author = version.author if call.is_node else call.name
+        # Without access control there is no approval, and nodes may have no secret to prove
+        # themselves with.
+        request.approved = request.approved and not call.name
+    author = version.author if call.is_node or request.approved else call.name
     try:
         draft: VersionDraft = call.service.draft(request, author, call.now_ms)
     except NotCachedError as error:

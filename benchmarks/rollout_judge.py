@@ -1,0 +1,245 @@
+"""Run rollouts through the real judge, on seeded traffic: `python -m benchmarks.rollout_judge`.
+
+Beside it stands a model of the usual fixed threshold: 99 % success in each minute, a minute without
+calls is a miss, and five misses roll back. Both use the default steps. The old version fails 0.1 %
+of its calls. Counts arrive 8 s after their interval ends, and a change takes 1 s to apply.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import random
+import statistics
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ssgovern.capabilities.rollouts import machine
+from ssgovern.capabilities.rollouts.judge import Calls, Interval
+from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
+
+_INSTANCES = 6
+_START_S, _LONGEST_S = 1_000, 7_200
+_COUNTED_S, _APPLIED_S = 8, 1
+
+
+@dataclass(frozen=True)
+class Setting:
+    """The traffic of one row."""
+
+    failing: float = 0.0
+    """The share of its calls that the new version fails in addition."""
+    slow: float = 0.0
+    base: float = 0.001
+    outage: bool = False
+    """Both versions fail 30 % for one to five minutes, at any time of the rollout."""
+    hiccups: bool = False
+    """Each instance fails for 1 to 5 s once an hour, and new ones are slow for 30 s."""
+    user: bool = False
+    """One sticky user makes 0.5 % of the calls, which all fail."""
+
+
+GOOD = {
+    "calm": Setting(),
+    "2 % errors in both": Setting(base=0.02),
+    "a shared outage": Setting(outage=True),
+    "hiccups, cold starts": Setting(hiccups=True),
+    "one failing user": Setting(user=True),
+}
+BAD = {
+    "fails every call": Setting(failing=1.0),
+    "fails 20 %": Setting(failing=0.2),
+    "fails 5 %": Setting(failing=0.05),
+    "fails 1 %": Setting(failing=0.01),
+    "slow in 30 %": Setting(slow=0.3),
+}
+
+
+class Traffic:
+    """The calls of one rollout."""
+
+    def __init__(self, setting: Setting, rate: float, seed: str) -> None:
+        self._setting, self._rate, self._rng = setting, rate, random.Random(seed)
+        self.started_s = _START_S + 10 * self._rng.random()
+        self._shares = [(0.0, 0.0, False)]
+        """From when, the new version's share, and whether the split is reversed."""
+        outage_s = self.started_s + self._rng.uniform(0, 1_000)
+        self._outage = outage_s, outage_s + self._rng.uniform(60, 300)
+        self._user = self._rng.random()
+        self.harmed = 0.0
+        self.first_withdrawal_s = math.inf
+
+    def steer(self, now_s: float, share: float, *, is_reversed: bool = False) -> None:
+        """Give the new version a share."""
+        if share != self._shares[-1][1]:
+            self._shares.append((now_s + _APPLIED_S, share, is_reversed))
+            if not share:
+                self.first_withdrawal_s = min(self.first_withdrawal_s, now_s - self.started_s)
+
+    def interval(self, start_s: int) -> Interval:
+        """Draw the calls of ten seconds."""
+        sums = [[0, 0, 0, 0], [0, 0, 0, 0]]
+        ends_s = [each[0] for each in self._shares[1:]] + [math.inf]
+        for (from_s, share, is_reversed), to_s in zip(self._shares, ends_s, strict=True):
+            if (seconds := min(to_s, start_s + 10) - max(from_s, start_s)) > 0:
+                is_user_new = (self._user if is_reversed else 1 - self._user) < share
+                is_cold = start_s - from_s < 30
+                self._draw(
+                    sums[0], start_s, seconds, share, is_user_new, is_new=True, is_cold=is_cold
+                )
+                self._draw(sums[1], start_s, seconds, 1 - share, not is_user_new)
+        new, old = (Calls(n, f, {20.0: n - m - s, 50.0: m, 200.0: s}) for n, f, m, s in sums)
+        return Interval(1000 * start_s, new, old)
+
+    def _draw(
+        self,
+        sums: list[int],
+        start_s: int,
+        seconds: float,
+        share: float,
+        has_user: bool,
+        *,
+        is_new: bool = False,
+        is_cold: bool = False,
+    ) -> None:
+        setting, rng = self._setting, self._rng
+        if not (calls := self._binomial(1_000_000, self._rate * seconds * share / 1e6)):
+            return
+        failing = setting.base + is_new * setting.failing
+        slow = 0.02 + is_new * setting.slow
+        if setting.outage and self._outage[0] <= start_s < self._outage[1]:
+            failing += 0.3
+        if setting.user and has_user:
+            failing += 0.005 / share
+        if setting.hiccups:
+            instances = math.ceil(share * _INSTANCES) if is_new else _INSTANCES
+            failing += self._binomial(instances, 10 / 3_600) * rng.uniform(0.1, 0.5) / instances
+            slow = 0.6 if is_cold else slow
+        slow_calls = self._binomial(calls, slow)
+        drawn = calls, self._binomial(calls, failing), self._binomial(calls - slow_calls, 0.08)
+        sums[:] = map(sum, zip(sums, (*drawn, slow_calls), strict=True))
+        self.harmed += is_new * calls * (setting.failing + setting.slow)
+
+    def _binomial(self, tries: int, chance: float) -> int:
+        if chance >= 1 or chance <= 0:
+            return tries * (chance >= 1)
+        if (variance := tries * chance * (1 - chance)) > 30:
+            return min(tries, max(0, round(self._rng.gauss(tries * chance, math.sqrt(variance)))))
+        hits, left, log_miss = 0, tries, math.log1p(-chance)
+        while (left := left - 1 - int(math.log(1 - self._rng.random()) / log_miss)) >= 0:
+            hits += 1
+        return hits
+
+
+class Ending(NamedTuple):
+    """How a rollout ended."""
+
+    is_rolled_back: bool
+    all_traffic_s: float
+
+
+def ours(traffic: Traffic) -> Ending:
+    """Drive the real machine and judge."""
+    now_ms = round(1000 * traffic.started_s)
+    rollout = Rollout(
+        namespace="default",
+        group="default",
+        service="orders",
+        number=1,
+        plan=RolloutPlan(to="v2", steps=[5, 25, 50, ALL]),
+        started_ms=now_ms,
+        since_ms=now_ms,
+        old_instances=_INSTANCES,
+        state="proposed",
+    )
+    machine.begin(rollout, now_ms, "")
+    drawn = [traffic.interval(each) for each in range(_START_S - 600, _START_S, 10)]
+    all_traffic_s = math.inf
+    for start_s in range(_START_S, _LONGEST_S, 10):
+        state = None
+        while state != rollout.state and not rollout.is_decided:
+            state = rollout.state
+            counts = drawn[max(0, (rollout.tally.through_ms - drawn[0].start_ms) // 10_000) :]
+            machine.advance(rollout, machine.Seen(now_ms, _INSTANCES, _INSTANCES, None, counts))
+        traffic.steer(now_ms / 1000, rollout.percent / ALL, is_reversed=bool(rollout.strikes))
+        if rollout.percent == ALL:
+            all_traffic_s = min(all_traffic_s, now_ms / 1000 - traffic.started_s)
+        drawn.append(traffic.interval(start_s))
+        if rollout.is_decided:
+            break
+        now_ms = 1000 * (start_s + 10 + _COUNTED_S)
+    return Ending(rollout.state == "reverting", all_traffic_s)
+
+
+def fixed(traffic: Traffic) -> Ending:
+    """Drive the model of a fixed threshold."""
+    misses, now_s = 0, _START_S + 10
+    for share in (0.05, 0.25, 0.5):
+        traffic.steer(now_s - _APPLIED_S, share)
+        passes = 0
+        while passes < 2:
+            minute = [traffic.interval(each).new for each in range(now_s, now_s + 60, 10)]
+            now_s += 60
+            calls, failed = sum(e.total for e in minute), sum(e.failed for e in minute)
+            is_miss = not calls or failed > 0.01 * calls
+            passes, misses = passes + (not is_miss), misses + is_miss
+            if misses == 5:
+                traffic.steer(now_s + _COUNTED_S, 0)
+                return Ending(is_rolled_back=True, all_traffic_s=math.inf)
+    return Ending(is_rolled_back=False, all_traffic_s=now_s - traffic.started_s)
+
+
+def cell(name: str, rate: float, runs: int) -> dict[str, dict[str, float]]:
+    """Return the figures of both judges for one setting and rate."""
+    found = {}
+    for judge in (ours, fixed):
+        traffics = [Traffic((GOOD | BAD)[name], rate, f"{name} {rate} {n}") for n in range(runs)]
+        endings = [judge(each) for each in traffics]
+        withdrawals_s = sorted(each.first_withdrawal_s + _APPLIED_S for each in traffics)
+        found[judge.__name__] = {
+            "rolled_back": sum(each.is_rolled_back for each in endings) / runs,
+            "withdrawn": sum(each < math.inf for each in withdrawals_s) / runs,
+            "median_s": withdrawals_s[runs // 2],
+            "p95_s": withdrawals_s[math.ceil(0.95 * runs) - 1],
+            "harmed": statistics.median(each.harmed for each in traffics),
+            "all_traffic_s": statistics.median(each.all_traffic_s for each in endings),
+        }
+    return found
+
+
+def _text(name: str, found: dict[str, float]) -> str:
+    share = f"{100 * found['rolled_back']:.1f} %"
+    if name in GOOD:
+        return f"{share}, {100 * found['withdrawn']:.1f} %, {found['all_traffic_s'] / 60:.0f} min"
+    return f"{share}, {found['median_s']:.0f}/{found['p95_s']:.0f} s, {found['harmed']:.0f}"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--runs", type=int, default=1_000, help="rollouts in each cell")
+    parser.add_argument("--rates", type=float, nargs="+", default=[1, 10, 100, 1_000])
+    parser.add_argument("--jobs", type=int, default=None)
+    parser.add_argument("--json", action="store_true")
+    arguments = parser.parse_args()
+    if not arguments.json:
+        print("good versions: rolled back, withdrawn at least once, median time to all traffic")
+        print("bad versions: rolled back, median/p95 time to the withdrawal, median calls harmed")
+    with ProcessPoolExecutor(arguments.jobs) as pool:
+        cells = {
+            (name, rate): pool.submit(cell, name, rate, arguments.runs)
+            for name in GOOD | BAD
+            for rate in arguments.rates
+        }
+        for (name, rate), future in cells.items():
+            found = future.result()
+            if arguments.json:
+                print(json.dumps({"setting": name, "rate": rate, **found}))
+            else:
+                texts = (f"{judge} {_text(name, each):32}" for judge, each in found.items())
+                print(f"{name:22}{rate:6g}/s ", *texts, flush=True)
+
+
+if __name__ == "__main__":
+    main()

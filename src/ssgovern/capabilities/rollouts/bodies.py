@@ -1,0 +1,70 @@
+"""The requests and answers about rollouts, in the HTTP API and the native protocol."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from pydantic import ConfigDict, Field, ValidationError
+
+from ssgovern.api.http.parameters import Ask, Name
+from ssgovern.capabilities.rollouts.judge import Record
+from ssgovern.capabilities.rollouts.machine import Command
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, Text
+from ssgovern.errors import InvalidArgumentError
+
+A = TypeVar("A", bound=Ask)
+
+
+class RolloutAsk(Ask, RolloutPlan):
+    """A new rollout. Give `to` or `config`."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    comment: Text = ""
+
+
+class RolloutCommandAsk(Ask):
+    """A command to a service's running rollout."""
+
+    command: Command = Field(
+        description="`promote` passes the step or ends a hold; `promote-all` skips all judging"
+    )
+    number: int = Field(default=0, ge=0, description="only if this is still the rollout; 0: any")
+    step: int | None = Field(default=None, ge=0, description="only if it is still at this step")
+
+
+class ServiceRolloutAsk(RolloutAsk):
+    """A new rollout of a service. Give `to` or `config`."""
+
+    service: Name
+
+
+class ServiceCommandAsk(RolloutCommandAsk):
+    """A command to a service's running rollout."""
+
+    service: Name
+
+
+class RolloutApprovalAsk(Ask):
+    """The approval of another person's rollout."""
+
+    service: Name
+    number: int = Field(ge=1, description="the rollout that you have looked at")
+
+
+class RolloutList(Record):
+    """Rollouts, newest first."""
+
+    rollouts: list[Rollout]
+
+
+def parsed(kind: type[A], given: bytes | dict[str, object]) -> A:
+    """Read a request from JSON or from a form's fields. Raises InvalidArgumentError."""
+    try:
+        if isinstance(given, bytes):
+            return kind.model_validate_json(given)
+        return kind.model_validate(given)
+    except ValidationError as error:
+        fault = error.errors(include_input=False)[0]
+        name = str(fault["loc"][0])[:100] if fault["loc"] else "body"
+        raise InvalidArgumentError(f"{name}: {fault['msg']}", field=name) from None

@@ -1,0 +1,73 @@
+"""Puts rollouts into the list of changes, in place of the versions that they publish."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.rollouts import wording
+from ssgovern.capabilities.rollouts.ledger import RolloutLedger
+from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT, Rollout
+from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
+from ssgovern.capabilities.telemetry.changes.bodies import (
+    ChangeScope,
+    ChangeSource,
+    SystemChange,
+    command_line,
+)
+from ssgovern.model import ServiceKey
+from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
+
+
+async def _changes(cluster: ClusterClient, scope: ChangeScope) -> list[SystemChange]:
+    ledger, found = RolloutLedger(cluster), list[SystemChange]()
+    for newest in await ledger.changed_since(scope.namespace, scope.since_ms):
+        if scope.services and newest.service not in scope.services:
+            continue
+        found += _of(newest, is_newest=True)
+        if newest.number > 1 and newest.started_ms > scope.since_ms:
+            past = [each for each in await ledger.past(newest.key) if each.number < newest.number]
+            found += [change for each in past for change in _of(each, is_newest=False)]
+    return found
+
+
+def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
+    """Yield a change for each time that the traffic moved, and for the outcome."""
+    key, percent = rollout.key, 0.0
+    for event in rollout.events:
+        if event.percent == percent and event is not rollout.verdict:
+            continue
+        percent = event.percent
+        english, chinese = (wording.change(rollout, event, language) for language in (0, 1))
+        change = SystemChange(
+            id=f"rollout:{'/'.join(key)}:{rollout.number}:{event.time_ms}",
+            time_ms=event.time_ms,
+            kind="rollout",
+            namespace=key.namespace,
+            group=key.group,
+            service=key.service,
+            text=english,
+            text_zh=chinese,
+            author=event.by or rollout.author,
+            comment=rollout.comment,
+            is_superseded=not is_newest,
+            path=wording.page_of(key),
+        )
+        undo: dict[str, str] = {}
+        if percent and not rollout.is_decided:
+            undo["undo_command"] = command_line(key, "rollout abort", key.service)
+            undo["undo_action"] = f"/do{change.path}/{rollout.number}/{rollout.step}/abort"
+        elif event.state == "retiring" and rollout.plan.config:
+            restore = rollout.plan.config, str(rollout.old_config)
+            undo["undo_command"] = command_line(key, "config restore", *restore)
+        elif event.state == "retiring" and (old := rollout.old_versions[-1]):
+            options = "--to", old, "--steps", "all"
+            undo["undo_command"] = command_line(key, "rollout start", key.service, options=options)
+        yield change.model_copy(update=undo)
+
+
+def _hides(_item: ServiceKey, version: ConfigVersion) -> bool:
+    return version.author.startswith(ROLLOUT_AUTHOR) or AWAITING_ROLLOUT in version.audience.labels
+
+
+SOURCE = ChangeSource(_changes, _hides)

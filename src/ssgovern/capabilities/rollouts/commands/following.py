@@ -1,0 +1,254 @@
+"""Shows a rollout, follows it to its end, and runs the script that starts and stops processes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from collections.abc import Mapping
+from datetime import datetime
+
+import click
+
+from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutEvent
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target
+from ssgovern.cli.output import Cell, print_facts, print_json, print_table, toned, visible
+from ssgovern.client.registry import Registry
+from ssgovern.errors import (
+    DeadlineExceededError,
+    NotFoundError,
+    OverloadedError,
+    RevisionConflictError,
+    ShardUnavailableError,
+    ShuttingDownError,
+    UnavailableError,
+)
+from ssgovern.model import ServiceKey
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.pb import rollouts_pb2 as pb
+
+_POLL_S, _PROGRESS_S, _STARTING_S = 1.0, 30.0, 60.0
+_PASSING = (
+    DeadlineExceededError,
+    OverloadedError,
+    ShardUnavailableError,
+    ShuttingDownError,
+    UnavailableError,
+)
+_TONES = {"withdrawn": "warn", "reverting": "bad", "rolled-back": "bad", "done": "good"}
+
+
+class RolloutClient:
+    """The rollouts of one service. An empty name stands for the whole namespace."""
+
+    def __init__(self, registry: Registry, target: Target, service: str) -> None:
+        self._client = registry.capability("rollouts")
+        self._key = ServiceKey(target.namespace, target.group_name, service)
+        self._timeout_s = target.timeout_s
+
+    async def ask(self, operation: str, body: Mapping[str, object] | None = None) -> bytes:
+        """Send a request, which changes something if it has a body. Return the answer's JSON."""
+        request = pb.RolloutRequest(service=key_to_wire(self._key))
+        if body is not None:
+            request.body_json = json.dumps(body).encode()
+        wait_s = self._timeout_s + (2 * limits.ROLLOUT_START_MS / 1000 if body else 0)
+        try:
+            response = await self._client.ask(
+                operation, request, pb.RolloutResponse, repeatable=body is None, timeout=wait_s
+            )
+        except (NotFoundError, RevisionConflictError) as error:
+            raise type(error)(error.message, rollout=self._key.service) from None
+        return response.body_json
+
+    async def rollout(self, operation: str, body: Mapping[str, object] | None = None) -> Rollout:
+        """Like `ask`, for the operations that answer with one rollout."""
+        return Rollout.model_validate_json(await self.ask(operation, body))
+
+    async def listed(self, operation: str) -> list[Rollout]:
+        """Like `ask`, for the operations that answer with a list."""
+        return [
+            Rollout.model_validate(e) for e in json.loads(await self.ask(operation))["rollouts"]
+        ]
+
+
+def note(text: str, tone: str = "") -> None:
+    """Print progress, which stays out of the way of `--json`."""
+    click.echo(toned(visible(text), tone, sys.stderr), err=True)
+
+
+def _time(time_ms: int, form: str = "%H:%M:%S") -> str:
+    return datetime.fromtimestamp(time_ms / 1000).astimezone().strftime(form)
+
+
+def _state(rollout: Rollout) -> Cell:
+    return Cell(wording.state(rollout), _TONES.get(rollout.state, ""))
+
+
+def _event_line(rollout: Rollout, event: RolloutEvent) -> str:
+    return f"{_time(event.time_ms)}  {event.percent:>4g}%  {wording.event(rollout, event)}"
+
+
+def show(target: Target, rollout: Rollout) -> None:
+    """Print a rollout's state, the counts behind it, and its story."""
+    if target.json:
+        print_json(rollout.model_dump())
+        return
+    steps = wording.steps(rollout)
+    if not rollout.is_decided:
+        steps[rollout.step] = f"[{steps[rollout.step]}]"
+    facts: dict[str, str | Cell] = {
+        "service": f"{rollout.service}, {wording.title(rollout)}",
+        "state": _state(rollout),
+        "steps": " > ".join(steps),
+        "traffic": f"{rollout.percent:g}% to {wording.new_name(rollout)}",
+        "outcome": wording.outcome(rollout) if rollout.verdict else "",
+        "next": wording.waiting(rollout),
+    }
+    print_facts({name: each for name, each in facts.items() if each})
+    new, old = rollout.tally.new.summary(), rollout.tally.old.summary()
+    earlier = ", before" if rollout.tally.baseline_until_ms else ""
+    sides = (
+        (wording.new_name(rollout), rollout.running_new, new),
+        (wording.old_name(rollout) + earlier, rollout.running_old, old),
+    )
+    click.echo()
+    print_table(
+        ("VERSION", "INSTANCES", "CALLS", "FAILED", "SLOW", "P95"),
+        [
+            [name, *map(str, (running, e.calls, e.failed, e.slow)), f"{e.p95_ms:g} ms"]
+            for name, running, e in sides
+        ],
+    )
+    for line in (
+        wording.caveat(rollout, new),
+        "",
+        *(_event_line(rollout, e) for e in rollout.events),
+    ):
+        click.echo(visible(line))
+    for warning in () if rollout.is_decided else rollout.warnings:
+        note(f"warning: {wording.warning(rollout, warning)}")
+
+
+def show_list(target: Target, rollouts: list[Rollout], otherwise: str) -> None:
+    """Print a line for each rollout."""
+    if target.json:
+        print_json({"rollouts": [each.model_dump() for each in rollouts]})
+    elif not rollouts:
+        note(otherwise)
+    else:
+        rows: list[list[str | Cell]] = [
+            [
+                *(_time(e.started_ms, "%Y-%m-%d %H:%M"), e.service, wording.title(e), e.author),
+                _state(e),
+                wording.outcome(e) if e.verdict else f"{e.percent:g}% of the traffic",
+            ]
+            for e in rollouts
+        ]
+        print_table(("STARTED", "SERVICE", "WHAT", "BY", "STATE", "DETAIL"), rows)
+
+
+async def follow(client: RolloutClient, target: Target, rollout: Rollout, script: str) -> int:
+    """Report progress until all callers have left the loser; return the exit code."""
+    scaler = _Scaler(script, to_stderr=target.json)
+    loop, number = asyncio.get_running_loop(), rollout.number
+    shown: list[RolloutEvent] = []
+    said, said_s = "", 0.0
+    while True:
+        for event in rollout.events:
+            if event not in shown:
+                note(_event_line(rollout, event), _TONES.get(event.state, ""))
+        shown = rollout.events
+        waiting = f"{rollout.state} {rollout.waits_for} {rollout.problem}"
+        if not rollout.is_over and (waiting != said or loop.time() - said_s > _PROGRESS_S):
+            said, said_s = waiting, loop.time()
+            if text := wording.waiting(rollout):
+                note(f"{'':17}{text}", "dim")
+        if failure := await scaler.scale(rollout):
+            if rollout.is_decided:
+                raise click.ClickException(f"{failure}; {wording.outcome(rollout)}")
+            note(f"{failure}: aborting", "bad")
+            await client.ask("command", {"command": "abort", "number": number})
+        elif rollout.is_over:
+            break
+        rollout = await _again(client, number)
+    if target.json:
+        print_json(rollout.model_dump())
+    else:
+        click.echo(
+            visible(f"{rollout.service}, {wording.title(rollout)}: {wording.outcome(rollout)}")
+        )
+    if rollout.state == "done":
+        note(wording.caveat(rollout, rollout.tally.new.summary()), "dim")
+    if not script and (left := wording.waiting(rollout)):
+        note(left)
+    return EXIT_OK if rollout.state == "done" else EXIT_FAILED
+
+
+async def until_started(client: RolloutClient, rollout: Rollout) -> Rollout:
+    """Wait until every caller has the rule that keeps calls from new instances."""
+    try:
+        async with asyncio.timeout(_STARTING_S):
+            while rollout.state == "starting":
+                rollout = await _again(client, rollout.number)
+    except TimeoutError:
+        reason = wording.waiting(rollout) or "no node drives it yet"
+        raise click.ClickException(
+            visible(f"the rollout is still starting, so start no new instance yet: {reason}")
+        ) from None
+    return rollout
+
+
+async def _again(client: RolloutClient, number: int) -> Rollout:
+    """Read a rollout once more, waiting through an outage of the nodes."""
+    has_failed = False
+    while True:
+        await asyncio.sleep(_POLL_S)
+        try:
+            newest = await client.rollout("newest")
+            found = [newest] if newest.number == number else await client.listed("history")
+        except _PASSING as error:
+            if not has_failed:
+                note(f"still waiting, though the rollout cannot be read: {error.message}", "warn")
+            has_failed = True
+            continue
+        for each in found:
+            if each.number == number:
+                return each
+        raise click.ClickException(f"rollout {number} is no longer stored: was a backup restored?")
+
+
+class _Scaler:
+    """Runs the user's script whenever a version needs another number of instances."""
+
+    def __init__(self, script: str, *, to_stderr: bool) -> None:
+        self._script = script
+        self._output = sys.stderr if to_stderr else None
+        self._asked: dict[str, int] = {}
+
+    async def scale(self, rollout: Rollout) -> str:
+        """Bring the processes in line with the rollout; return why that failed, if it did."""
+        wanted: dict[str, int] = {}
+        if rollout.wanted_new or rollout.state == "rolled-back":
+            wanted[rollout.plan.to] = rollout.wanted_new
+        if rollout.state == "done":
+            wanted |= dict.fromkeys(rollout.old_versions, 0)
+        for version, instances in wanted.items() if self._script and rollout.plan.to else ():
+            if self._asked.get(version) == instances:
+                continue
+            self._asked[version] = instances
+            note(f"{'':17}running the script for {instances} of {version or 'no version'}", "dim")
+            # The values travel in the environment, so the shell never reads them as commands.
+            given = {
+                "ROLLOUT_SERVICE": rollout.service,
+                "ROLLOUT_VERSION": version,
+                "ROLLOUT_INSTANCES": str(instances),
+            }
+            child = await asyncio.create_subprocess_shell(
+                self._script, env=os.environ | given, stdout=self._output
+            )
+            if code := await child.wait():
+                return f"the script ended with exit code {code} for {instances} of {version}"
+        return ""

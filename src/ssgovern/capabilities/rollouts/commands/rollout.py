@@ -1,0 +1,304 @@
+"""`rollout`: start, follow and steer rollouts."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+
+import click
+
+from ssgovern.capabilities.configuration.commands.text import read_text
+from ssgovern.capabilities.configuration.sdk.values import Audience
+from ssgovern.capabilities.rollouts.spelling import read_steps
+from ssgovern.capabilities.rules.language import values
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import print_json, visible
+from ssgovern.client.registry import Registry
+from ssgovern.errors import InvalidArgumentError
+
+if TYPE_CHECKING:
+    from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+    from ssgovern.capabilities.rollouts.model import Rollout
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_HELP = """\b
+Examples:
+  ss-govern rollout start orders --to v2 --wait    5%, 25%, 50%, all; exit code 1 after a rollback
+  ss-govern rollout start orders --to v2 --steps 5%,confirm,50% --sticky header:x-user
+  ss-govern rollout start orders --to v2 --blue-green --exec ./scale.sh
+  ss-govern rollout start orders --config orders.yaml --file new/orders.yaml
+  ss-govern rollout status orders
+\b
+Start the rollout first, and then the new instances, registered with their version. The nodes move
+the traffic, and compare the failures and latency of both versions. They need a telemetry collector.
+"""
+
+
+@click.group(epilog=_HELP)
+def rollout() -> None:
+    """Move traffic to a new version in steps, and take it back if that version is worse."""
+
+
+def _seconds(_context: click.Context, _option: click.Parameter, given: str | None) -> int | None:
+    try:
+        return None if given is None else math.ceil(values.pause(given))
+    except values.RuleSyntaxError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def _steps(_context: click.Context, _option: click.Parameter, given: str | None) -> object:
+    try:
+        return None if given is None else read_steps(given)
+    except InvalidArgumentError as error:
+        raise click.BadParameter(error.message) from None
+
+
+def _time_option(name: str, text: str) -> Callable[[Callable[P, T]], Callable[P, T]]:
+    field = f"{name.removesuffix('-time')}_s"
+    return click.option(f"--{name}", field, callback=_seconds, metavar="TIME", help=text)
+
+
+def _waiting(function: Callable[P, T]) -> Callable[P, T]:
+    function = click.option(
+        "--exec",
+        "script",
+        default="",
+        metavar="COMMAND",
+        help="Wait, and run this here whenever $ROLLOUT_VERSION of $ROLLOUT_SERVICE needs "
+        "$ROLLOUT_INSTANCES instances. It must be safe to repeat.",
+    )(function)
+    text = "Show progress until the losing version can be stopped. Exit code 1 after a rollback."
+    return click.option("--wait", is_flag=True, help=text)(function)
+
+
+def _client(registry: Registry, target: Target, service: str) -> RolloutClient:
+    # Import here, so that `--help` does not load pydantic.
+    from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+
+    return RolloutClient(registry, target, service)
+
+
+async def _report(
+    client: RolloutClient, target: Target, found: Rollout, *, wait: bool, script: str
+) -> int:
+    from ssgovern.capabilities.rollouts import wording
+    from ssgovern.capabilities.rollouts.commands import following
+
+    if wait or script:
+        try:
+            return await following.follow(client, target, found, script)
+        except asyncio.CancelledError:
+            following.note(
+                f"the rollout goes on: `ss-govern rollout abort {found.service}` ends it"
+            )
+            raise
+    if target.json:
+        print_json(found.model_dump())
+    else:
+        state = ": ".join(filter(None, (wording.state(found), wording.waiting(found))))
+        click.echo(visible(f"{found.service}, {wording.title(found)}: {state}"))
+    return EXIT_OK
+
+
+@rollout.command()
+@click.argument("service")
+@click.option("--to", metavar="VERSION", help="The version that the new instances register with.")
+@click.option("--config", metavar="ITEM", help="Roll out a version of a configuration item.")
+@click.option(
+    "--file",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+    help="The item's new content.  [default: its version on trial, else the file named ITEM]",
+)
+@click.option(
+    "--steps",
+    callback=_steps,
+    metavar="LIST",
+    help="Shares, and `confirm` where a person decides; all follows.  [default: 5%,25%,50%]",
+)
+@click.option("--blue-green", is_flag=True, help="The same as --steps confirm.")
+@click.option("--sticky", metavar="KEY", help="Keep a user on one side: header:x-user.")
+@click.option(
+    "--by",
+    type=click.Choice(["shares", "weights"]),
+    help="`weights` also steps the instances' weights, for Dubbo and other callers without rules.",
+)
+@click.option(
+    "--fail-on", multiple=True, metavar="[SERVICE/]ALARM", help="Roll back if this alarm fires."
+)
+@click.option(
+    "--instances",
+    type=click.IntRange(min=1),
+    help="New instances needed for all traffic.  [default: as many as the old version has]",
+)
+@click.option(
+    "--calls",
+    type=click.IntRange(min=1),
+    help="Calls of the new version that a step waits for.  [default: 300]",
+)
+@_time_option("step-time", "The shortest step, at least 20s.  [default: 2m]")
+@_time_option("watch", "Judge this long with all traffic on the new version.  [default: 10m]")
+@_time_option("ready", "Roll back if instances take longer to be healthy.  [default: 10m]")
+@_time_option("grace", "Time for callers that acknowledge nothing to leave.  [default: 90s]")
+@click.option("-c", "--comment", help="Comment for the history.")
+@_waiting
+@client_command
+async def start(
+    target: Target,
+    /,
+    service: str,
+    file: str | None,
+    blue_green: bool,
+    wait: bool,
+    script: str,
+    **given: Any,
+) -> int:
+    """Start a rollout. Once this has returned, new instances get calls only by its steps."""
+    from ssgovern.capabilities.rollouts import wording
+    from ssgovern.capabilities.rollouts.commands.following import note, until_started
+
+    plan = {name: each for name, each in given.items() if each is not None}
+    if ("to" in plan) == ("config" in plan):
+        raise click.UsageError("give either --to VERSION or --config ITEM")
+    if "to" in plan and file:
+        raise click.UsageError("--file is the content for --config")
+    if "config" in plan and script:
+        raise click.UsageError("a rollout of configuration starts no processes: leave out --exec")
+    if blue_green and plan.setdefault("steps", ["confirm"]) != ["confirm"]:
+        raise click.UsageError("--blue-green is --steps confirm: give only one of them")
+    async with connected(target) as registry:
+        if "config" in plan:
+            await _put_on_trial(registry, target, service, plan["config"], file, wait=wait)
+        client = _client(registry, target, service)
+        found = await client.rollout("start", plan)
+        for warning in found.warnings:
+            note(f"warning: {wording.warning(found, warning)}")
+        if not (wait or script):
+            found = await until_started(client, found)
+        return await _report(client, target, found, wait=wait, script=script)
+
+
+async def _put_on_trial(
+    registry: Registry, target: Target, service: str, item: str, file: str | None, *, wait: bool
+) -> None:
+    """Publish the item's new content as a trial that no program receives yet."""
+    from ssgovern.capabilities.rollouts.commands.following import note
+    from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT
+
+    items, group = registry.configuration, target.group_name
+    for each in await _client(registry, target, "").listed("recent"):
+        if (each.group, each.plan.config) == (group, item) and not each.is_over:
+            raise click.ClickException(visible(f"{item} is being rolled out to {each.service}"))
+    if not file and (trial := await items.trial(item, group=group)):
+        note(f"rolling out version {trial.version} of {item}, which is on trial")
+        return
+    if not (file or Path(item).is_file()):
+        raise click.UsageError(f"no version of {item} is on trial: give its content with --file")
+    content, present = read_text(file or item), await items.get(item, group=group, masked=True)
+    if present.content == content.encode():
+        raise click.ClickException(visible(f"{file or item} is the present version of {item}"))
+    audience = Audience(labels={AWAITING_ROLLOUT: service})
+    comment = f"to be rolled out to {service}"
+    version = await items.publish(item, content, group=group, audience=audience, comment=comment)
+    if version.version:
+        note(f"rolling out {file or item} as version {version.version} of {item}")
+        return
+    needs = f"somebody else has to approve proposal {version.proposal} of {item}"
+    if not wait:
+        raise click.ClickException(visible(f"{needs}; then start the rollout again"))
+    note(needs)
+    while any(
+        e.number == version.proposal and e.name == item for e in await items.proposals(group=group)
+    ):
+        await asyncio.sleep(1.0)
+    trial = await items.trial(item, group=group)
+    if trial is None or trial.proposal != version.proposal:
+        raise click.ClickException(f"proposal {version.proposal} was not approved")
+
+
+@rollout.command()
+@click.argument("service", default="", metavar="[SERVICE]")
+@_waiting
+@client_command
+async def status(target: Target, /, service: str, wait: bool, script: str) -> int:
+    """Show a service's rollout and the counts behind its verdict; without SERVICE, list them."""
+    from ssgovern.capabilities.rollouts.commands import following
+
+    if not service and (wait or script):
+        raise click.UsageError("name the service to wait for")
+    async with connected(target) as registry:
+        client = _client(registry, target, service)
+        if not service:
+            following.show_list(target, await client.listed("recent"), "no rollout in the last day")
+        elif wait or script:
+            return await _report(
+                client, target, await client.rollout("newest"), wait=True, script=script
+            )
+        else:
+            following.show(target, await client.rollout("newest"))
+    return EXIT_OK
+
+
+@rollout.command()
+@click.argument("service")
+@client_command
+async def history(target: Target, /, service: str) -> None:
+    """List a service's last rollouts, and why they ended."""
+    from ssgovern.capabilities.rollouts.commands import following
+
+    async with connected(target) as registry:
+        found = await _client(registry, target, service).listed("history")
+    following.show_list(target, found, f"{service} has had no rollout")
+
+
+async def _steer(
+    target: Target, service: str, command: str, *, wait: bool = False, script: str = ""
+) -> int:
+    async with connected(target) as registry:
+        client = _client(registry, target, service)
+        found = await client.rollout("command", {"command": command})
+        return await _report(client, target, found, wait=wait, script=script)
+
+
+@rollout.command()
+@click.argument("service")
+@click.option("--all", "to_all", is_flag=True, help="Skip all further steps, and the judge.")
+@_waiting
+@client_command
+async def promote(target: Target, /, service: str, to_all: bool, wait: bool, script: str) -> int:
+    """Pass the present step, whatever the counts say; or end a hold.
+
+    After the verdict, this stops waiting for a caller that does not acknowledge.
+    """
+    command = "promote-all" if to_all else "promote"
+    return await _steer(target, service, command, wait=wait, script=script)
+
+
+@rollout.command()
+@click.argument("service")
+@client_command
+async def hold(target: Target, /, service: str) -> int:
+    """Stay at the present step until `promote`. The judge can still roll it back."""
+    return await _steer(target, service, "hold")
+
+
+@rollout.command()
+@click.argument("service")
+@client_command
+async def abort(target: Target, /, service: str) -> int:
+    """Return all traffic to the old version now. This needs no approval."""
+    return await _steer(target, service, "abort")
+
+
+@rollout.command()
+@click.argument("service")
+@client_command
+async def approve(target: Target, /, service: str) -> int:
+    """Approve another person's rollout, where changes of rules or of its item need approval."""
+    return await _steer(target, service, "approve")

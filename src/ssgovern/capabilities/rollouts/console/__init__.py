@@ -1,0 +1,31 @@
+"""Rollouts in the console: a panel above a service's tabs, and a tab with its history."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
+from ssgovern.capabilities.rollouts.console.texts import TEXTS
+from ssgovern.capabilities.rollouts.wording import page_of
+from ssgovern.capability import LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.rollouts.console.pages
+
+    here = ssgovern.capabilities.rollouts.console
+else:
+    here = LazyModule(__name__)
+
+_API = "/api/v1/namespaces/{namespace}/rollouts/{group}"
+
+CONSOLE = ConsoleExtension(
+    pages=lambda: here.pages.add,
+    texts=TEXTS,
+    package=__name__,
+    audit_routes=(
+        ("post", "/do/rollouts/{namespace}/{group}/{service}/start", "rollouts_start"),
+        ("post", "/do/rollouts/{namespace}/{group}/{service}/{n}/{step}/{do}", "rollouts_{do}"),
+        *(("post", f"{_API}{e}", "rollouts_api") for e in ("", "/commands", "/approvals")),
+    ),
+    service_tabs=(ServiceTab("rollouts", page_of, 25),),
+)

@@ -1,0 +1,68 @@
+"""The console's texts about rollouts, as (English, Chinese)."""
+
+from __future__ import annotations
+
+_DONE = {
+    "start": ("started a rollout of {name}", "开始发布 {name}"),
+    "approve": ("approved the rollout of {name}", "批准了 {name} 的发布"),
+    "promote": ("promoted the rollout of {name}", "推进了 {name} 的发布"),
+    "hold": ("put the rollout of {name} on hold", "暂停了 {name} 的发布"),
+    "abort": ("rolled back the rollout of {name}", "回滚了 {name} 的发布"),
+}
+
+TEXTS = {
+    "tab_rollouts": ("Rollouts", "发布"),
+    "telemetry_change_rollout": ("Rollout", "发布"),
+    "rollouts_version": ("Version", "版本"),
+    "rollouts_before": ("{name}, before", "{name}（此前）"),
+    "rollouts_traffic": ("Traffic", "流量"),
+    "rollouts_instances": ("Instances", "实例"),
+    "rollouts_calls": ("Calls", "调用"),
+    "rollouts_failed": ("Failed", "失败"),
+    "rollouts_slow": ("Slow", "慢调用"),
+    "rollouts_approve": ("Approve", "批准"),
+    "rollouts_approve_ask": ("Approve all steps of {title}?", "批准{title}的全部步骤？"),
+    "rollouts_promote": ("Promote", "推进"),
+    "rollouts_promote_ask": (
+        "Pass this step of {title}, whatever the counts say?",
+        "不论调用统计如何，都通过{title}的这一步？",
+    ),
+    "rollouts_resume": ("Resume", "继续"),
+    "rollouts_resume_ask": ("Let {title} go on?", "继续{title}？"),
+    "rollouts_hold": ("Hold", "暂停"),
+    "rollouts_hold_ask": (
+        "Keep {title} at this step? The judge can still roll it back.",
+        "让{title}停在这一步？评判仍可能将其回滚。",
+    ),
+    "rollouts_abort": ("Abort", "中止"),
+    "rollouts_abort_ask": (
+        "Abort {title}, and return all traffic to the old version?",
+        "中止{title}，并把全部流量切回旧版本？",
+    ),
+    "rollouts_history": ("History", "历史"),
+    "rollouts_none": ("This service has had no rollout.", "该服务还没有发布记录。"),
+    "rollouts_new": ("New rollout", "新建发布"),
+    "rollouts_new_text": (
+        (
+            "Start it first, and then the new instances. It moves the traffic in steps, and takes "
+            "it back if the new version fails more calls or is slower."
+        ),
+        "先开始发布，再启动新实例。发布会逐步切换流量；若新版本失败更多或更慢，则自动回滚。",
+    ),
+    "rollouts_to": ("New version of the instances", "实例的新版本"),
+    "rollouts_config": ("Or an item that has a version on trial", "或一个有试用版本的配置项"),
+    "rollouts_steps": (
+        "Steps; confirm alone is blue-green",
+        "步骤；只写 confirm 即蓝绿发布",
+    ),
+    "rollouts_sticky": ("Keep a user on one side by", "按此键让用户固定在一侧"),
+    "rollouts_fail_on": ("Also roll back on these alarms", "这些告警触发时也回滚"),
+    "rollouts_weights": ("Step the instances' weights too", "同时逐步调整实例权重"),
+    "rollouts_start": ("Start", "开始"),
+    "done_rollouts_api": ("started or steered a rollout", "开始或操作了一次发布"),
+    **{f"done_{verb}_rollouts": texts for verb, texts in _DONE.items()},
+    **{
+        f"done_rollouts_{verb}": (en.replace("name", "service"), zh.replace("name", "service"))
+        for verb, (en, zh) in _DONE.items()
+    },
+}

@@ -1,0 +1,136 @@
+"""The HTTP API's operations on rollouts."""
+
+from __future__ import annotations
+
+from starlette.types import Scope
+
+from ssgovern import limits as core_limits
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, SERVICE, Operation
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.capabilities.configuration.items_for import HttpPort, ItemsFor
+from ssgovern.capabilities.rollouts import bodies, limits, wording
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.operations import RolloutOperations
+from ssgovern.errors import ErrorCode
+from ssgovern.model import ServiceKey
+
+_GROUP = f"{PREFIX}/namespaces/{{namespace}}/rollouts/{{group}}"
+_STEERING = (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT)
+_ANSWER_MS = limits.ROLLOUT_START_MS + core_limits.HTTP_FORWARD_MS
+
+
+def operations_for(port: HttpPort, scope: Scope) -> RolloutOperations:
+    """Return the operations of the caller of the HTTP API or the console."""
+    who = scope.get(WHO)
+    check = ItemsFor.request(port, scope).check
+    return RolloutOperations(port.backend.services["rollouts"], who.name if who else "", check)
+
+
+def _key(request: ApiRequest) -> ServiceKey:
+    return ServiceKey(*(request.path[each] for each in ServiceKey._fields))
+
+
+def _named(request: ApiRequest, service: str) -> ServiceKey:
+    request.give_time(_ANSWER_MS)
+    return ServiceKey(request.path["namespace"], request.path["group"], service)
+
+
+async def _start(context: ApiContext, request: ApiRequest) -> Answer:
+    body = request.body
+    assert isinstance(body, bodies.ServiceRolloutAsk), "parsed as the operation declares"
+    rollout = await operations_for(context, request.scope).start(
+        _named(request, body.service), body
+    )
+    note_changed(request.scope, [(rollout.service, "", wording.title(rollout))])
+    return Answer(rollout)
+
+
+async def _command(context: ApiContext, request: ApiRequest) -> Answer:
+    body = request.body
+    if isinstance(body, bodies.RolloutApprovalAsk):
+        body = bodies.ServiceCommandAsk(**body.model_dump(), command="approve")
+    assert isinstance(body, bodies.ServiceCommandAsk), "parsed as the operation declares"
+    operations = operations_for(context, request.scope)
+    rollout = await operations.command(_named(request, body.service), body)
+    note_changed(request.scope, [(rollout.service, wording.title(rollout), body.command)])
+    return Answer(rollout)
+
+
+async def _newest(context: ApiContext, request: ApiRequest) -> Answer:
+    return Answer(await operations_for(context, request.scope).newest(_key(request)))
+
+
+async def _history(context: ApiContext, request: ApiRequest) -> Answer:
+    return Answer(await operations_for(context, request.scope).history(_key(request)))
+
+
+async def _recent(context: ApiContext, request: ApiRequest) -> Answer:
+    operations = operations_for(context, request.scope)
+    return Answer(await operations.recent(request.path["namespace"], request.reach))
+
+
+OPERATIONS = (
+    Operation(
+        "startRollout",
+        _GROUP,
+        "Move a service's traffic to a new version, or its instances to an item's trial version",
+        Rollout,
+        _start,
+        errors=(*_STEERING, ErrorCode.UNSUPPORTED_TYPE),
+        method="POST",
+        action="config-publish",
+        body=bodies.ServiceRolloutAsk,
+        anywhere=True,
+    ),
+    Operation(
+        "listServiceRollouts",
+        f"{SERVICE}/rollouts",
+        "The rollouts of a service, newest first",
+        bodies.RolloutList,
+        _history,
+        errors=FORWARDED,
+    ),
+    Operation(
+        "getRollout",
+        f"{SERVICE}/rollout",
+        "A service's newest rollout: its state, the counts, and the instances that should run",
+        Rollout,
+        _newest,
+        errors=(*FORWARDED, ErrorCode.NOT_FOUND),
+    ),
+    Operation(
+        "steerRollout",
+        f"{_GROUP}/commands",
+        "Promote, hold or abort a service's rollout",
+        Rollout,
+        _command,
+        errors=_STEERING,
+        method="POST",
+        action="config-publish",
+        body=bodies.ServiceCommandAsk,
+        anywhere=True,
+    ),
+    Operation(
+        "approveRollout",
+        f"{_GROUP}/approvals",
+        "Approve another person's rollout, with all of its steps",
+        Rollout,
+        _command,
+        errors=_STEERING,
+        method="POST",
+        action="config-approve",
+        body=bodies.RolloutApprovalAsk,
+        anywhere=True,
+    ),
+    Operation(
+        "listRollouts",
+        f"{PREFIX}/namespaces/{{namespace}}/rollouts",
+        "The newest rollout of each service that had one in the last day",
+        bodies.RolloutList,
+        _recent,
+        errors=FORWARDED,
+        anywhere=True,
+    ),
+)

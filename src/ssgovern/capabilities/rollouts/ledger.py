@@ -1,0 +1,124 @@
+"""Stores rollouts as configuration items of the system's namespace, which only nodes write.
+
+A service has one item for its newest rollout, and one for those before. Every write is conditional
+on the version that was read, so a replaced driver changes nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import NamedTuple, TypeVar
+
+from pydantic import ValidationError
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.configuration.sdk.configuration import Configuration
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judge import Record, Tally
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.errors import NotFoundError, UnsupportedTypeError
+from ssgovern.model import ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
+
+R = TypeVar("R", bound=Record)
+
+NEWEST, _PAST = "ssg-rollouts/", "ssg-rollouts-past/"
+ACTIVE = "active"
+"""The label of an item whose rollout needs a driver."""
+_PAST_EVENTS_MAX = 20
+
+
+class StoredRollout(NamedTuple):
+    """A rollout, and the version of its item."""
+
+    version: int
+    rollout: Rollout
+
+
+class _PastRollouts(Record):
+    rollouts: list[Rollout]
+
+
+def item_of(key: ServiceKey) -> str:
+    """Return the item of a service's newest rollout. Three names may not fit into one."""
+    return f"{NEWEST}{_digest(key.namespace)}/{_digest(repr(tuple(key)))}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:24]
+
+
+class RolloutLedger:
+    """Reads and writes rollouts with a node's rights. Methods raise `SsGovernError`s."""
+
+    def __init__(self, cluster: ClusterClient) -> None:
+        self._cluster = cluster
+
+    async def read(self, item: str) -> StoredRollout | None:
+        """Return the rollout in an item, or None if there is none."""
+        version, found = await self._read(Rollout, item)
+        return None if found is None else StoredRollout(version, found)
+
+    async def write(self, rollout: Rollout, if_version: int) -> int:
+        """Store a service's newest rollout; return the item's new version."""
+        is_active = rollout.state != "proposed" and not (rollout.is_tidy and rollout.is_told)
+        labels = {ACTIVE: "true"} if is_active else {}
+        return await self._write(item_of(rollout.key), rollout, if_version, labels)
+
+    async def compact(self, key: ServiceKey) -> None:
+        """Drop the intermediate states of an ended rollout."""
+        await (await self._items()).purge(item_of(key))
+
+    async def past(self, key: ServiceKey) -> list[Rollout]:
+        """Return the rollouts that were archived, newest first."""
+        _, found = await self._read(_PastRollouts, _past_item_of(key))
+        return [] if found is None else found.rollouts
+
+    async def archive(self, rollout: Rollout) -> None:
+        """Keep a summary of an ended rollout, before the next one replaces it."""
+        item = _past_item_of(rollout.key)
+        version, found = await self._read(_PastRollouts, item)
+        older = [e for e in (found.rollouts if found else ()) if e.number < rollout.number]
+        events = rollout.events[:1] + rollout.events[1:][-_PAST_EVENTS_MAX:]
+        summary = rollout.model_copy(
+            update={"events": events, "tally": Tally(), "disabled": {}, "weights": {}, "cohort": []}
+        )
+        kept = _PastRollouts(rollouts=[summary, *older][: limits.ROLLOUT_HISTORY_MAX])
+        await self._write(item, kept, version, {})
+
+    async def changed_since(self, namespace: str, since_ms: int) -> list[Rollout]:
+        """Return the newest rollout of each service, if it is active or has changed since then."""
+        listed = await (await self._items()).items(f"{NEWEST}{_digest(namespace)}/")
+        wanted = [
+            each
+            for each in listed
+            if each.version.published_at_ms >= since_ms or ACTIVE in each.version.labels
+        ]
+        wanted.sort(key=lambda each: -each.version.published_at_ms)
+        found = [await self.read(each.name) for each in wanted[: limits.ROLLOUT_LISTED_MAX]]
+        return [each.rollout for each in found if each is not None]
+
+    async def _items(self) -> Configuration:
+        return (await self._cluster.registry(SYSTEM_NAMESPACE)).configuration
+
+    async def _read(self, kind: type[R], item: str) -> tuple[int, R | None]:
+        try:
+            found = await (await self._items()).get(item)
+        except NotFoundError:
+            return 0, None
+        try:
+            return found.version, kind.model_validate_json(found.content or b"")
+        except ValidationError:
+            raise UnsupportedTypeError(
+                f"this node cannot read the item {item} of {SYSTEM_NAMESPACE}: upgrade it"
+            ) from None
+
+    async def _write(self, item: str, record: Record, version: int, labels: dict[str, str]) -> int:
+        content = record.model_dump_json(exclude_defaults=True)
+        items = await self._items()
+        done = await items.publish(item, content, type="text", labels=labels, if_version=version)
+        return done.version
+
+
+def _past_item_of(key: ServiceKey) -> str:
+    return _PAST + item_of(key).removeprefix(NEWEST)

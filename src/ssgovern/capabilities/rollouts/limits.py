@@ -1,0 +1,30 @@
+"""The limits and timing of rollouts."""
+
+from __future__ import annotations
+
+ROLLOUT_INTERVAL_MS = 10_000
+"""The judge compares the versions in intervals of this length: the collector's shortest step."""
+ROLLOUT_LAG_MS = 10_000
+"""An interval counts as complete this long after its end."""
+ROLLOUT_ROUND_MS = 1_000
+ROLLOUT_COUNTS_EVERY_MS = 2_000
+ROLLOUT_COLLECTOR_MS = 5_000
+ROLLOUT_ACKNOWLEDGED_MS = 2_500
+"""The longest that a round waits for a collector or for callers, so that it notices an abort."""
+ROLLOUT_START_MS = 10_000
+"""The longest that the answer to `start` waits for callers to have the first rule."""
+ROLLOUT_LEASE_MS = 300_000
+"""Callers return to the old version this long after the judge last read counts."""
+ROLLOUT_RENEWAL_MS = 60_000
+ROLLOUT_BASELINE_MS = 600_000
+"""With all traffic on the new version, it is compared with this much of the time before."""
+ROLLOUT_STEPS_MAX = 20
+ROLLOUT_ALARMS_MAX = 20
+ROLLOUT_EVENTS_MAX = 100
+ROLLOUT_LISTED_MAX = 100
+ROLLOUT_HISTORY_MAX = 20
+"""The ended rollouts that are kept for each service."""
+ROLLOUT_COHORT_MAX = 100
+"""The most instances on a trial. Each takes two names of its audience."""
+
+assert ROLLOUT_RENEWAL_MS < ROLLOUT_LEASE_MS <= ROLLOUT_BASELINE_MS

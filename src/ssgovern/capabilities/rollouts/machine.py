@@ -1,0 +1,391 @@
+"""The transitions of a rollout. Pure: what the driver saw comes in, and the rollout changes.
+
+The machine has no effects. Rules, marks and trials are derived from its state (`steering`), so a
+driver can take over at any point.
+
+Invariants: a step passes only on counts or by a person's command. The judge runs in every state
+with traffic. A decided outcome never changes. The wanted number of a version's instances falls only
+after all callers that acknowledge have left it, and the others have had the grace period.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judge import Calls, Interval, Strike, Tally
+from ssgovern.capabilities.rollouts.model import (
+    ALL,
+    Cause,
+    Rollout,
+    RolloutEvent,
+    State,
+    Wait,
+)
+from ssgovern.errors import RevisionConflictError
+
+Command = Literal["approve", "promote", "promote-all", "hold", "abort"]
+
+_STRIKES_MAX = 2
+_PAUSE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
+"""So that no call of the first try is counted in the second."""
+_QUIET_STEPS = 2.5
+"""A step with few calls widens after this many times its usual length."""
+
+
+class Seen(NamedTuple):
+    """What the driver observed in one round."""
+
+    now_ms: int
+    new: int
+    """The healthy instances of the new version."""
+    old: int
+    behind: tuple[Wait, str] | None = ("callers", "")
+    """Who has not applied the present state yet; None once everybody has."""
+    counts: Sequence[Interval] | None = None
+    """The intervals from `tally.through_ms` on, incomplete ones too; None if none were read."""
+    blind: str = ""
+    """Why counts cannot be read."""
+    veto: tuple[Cause, str] | None = None
+    """A reason to roll back at once."""
+
+
+def propose(rollout: Rollout, now_ms: int, by: str) -> None:
+    """Let a rollout wait for a second person's approval."""
+    _enter(rollout, "proposed", now_ms, by=by)
+    _wait(rollout, "approval")
+
+
+def begin(rollout: Rollout, now_ms: int, by: str, cause: Cause = "") -> None:
+    """Start a rollout that needs no further approval."""
+    rollout.baseline_from_ms = now_ms - limits.ROLLOUT_BASELINE_MS
+    rollout.wanted_old = rollout.old_instances
+    _reset_judge(rollout, now_ms)
+    _enter(rollout, "starting", now_ms, cause, by=by)
+
+
+def needs_acknowledgement(rollout: Rollout) -> bool:
+    """Whether `advance` will look at `Seen.behind`."""
+    is_leaving = rollout.state in ("retiring", "reverting") and not rollout.acknowledged_ms
+    return is_leaving or rollout.state in ("starting", "shifting")
+
+
+def needs_counts(rollout: Rollout) -> bool:
+    """Whether `advance` will look at `Seen.counts`."""
+    return not rollout.is_decided
+
+
+def advance(rollout: Rollout, seen: Seen) -> None:
+    """Make at most one transition."""
+    rollout.running_new, rollout.running_old = seen.new, seen.old
+    assert rollout.state != "proposed", "nobody drives a rollout before its approval"
+    _wait(rollout, "")
+    if rollout.state in ("retiring", "reverting"):
+        _leave(rollout, seen)
+    elif not needs_counts(rollout):
+        return
+    elif seen.veto is not None:
+        _decide(rollout, "reverting", seen.now_ms, *seen.veto)
+    elif rollout.state == "withdrawn":
+        _pause(rollout, seen)
+    elif rollout.percent and seen.now_ms >= rollout.until_ms:
+        # Callers have fallen back by their own clocks. That is no fault of the new version.
+        _withdraw(rollout, seen.now_ms, "unjudged")
+    elif not _has_struck(rollout, seen):
+        _proceed(rollout, seen)
+
+
+def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
+    """Apply a person's command. Raises RevisionConflictError if it does not fit the state."""
+    state = rollout.state
+    if command == "abort" and state in ("reverting", "rolled-back"):
+        return
+    if command == "promote" and state in ("retiring", "reverting") and not rollout.acknowledged_ms:
+        rollout.acknowledged_ms = now_ms
+        _note(rollout, now_ms, "promoted", by=by)
+    elif rollout.is_decided:
+        advice = ": to go back, roll out the old version" if command == "abort" else ""
+        raise RevisionConflictError(f"rollout {rollout.number} is {state}{advice}")
+    elif command == "abort":
+        _decide(rollout, "reverting", now_ms, "aborted", by=by)
+    elif (command == "approve") != (state == "proposed"):
+        raise RevisionConflictError(f"rollout {rollout.number} is {state}: cannot {command} it")
+    elif command == "approve":
+        begin(rollout, now_ms, by, "approved")
+    elif command == "hold":
+        if not rollout.is_on_hold:
+            rollout.is_on_hold = True
+            _note(rollout, now_ms, "hold", by=by)
+    elif command == "promote" and rollout.is_on_hold:
+        rollout.is_on_hold, rollout.since_ms = False, now_ms
+        _note(rollout, now_ms, "resumed", by=by)
+    else:
+        _promote(rollout, now_ms, by, to_the_end=command == "promote-all")
+
+
+def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> None:
+    if rollout.state in ("starting", "preparing", "withdrawn") and not to_the_end:
+        raise RevisionConflictError(
+            f"rollout {rollout.number} is {rollout.state}, so there is no step to pass yet"
+        )
+    rollout.is_on_hold = False
+    if to_the_end:
+        rollout.plan.watch_s = 0
+    if rollout.percent == ALL:
+        _decide(rollout, "retiring", now_ms, "promoted", by=by)
+        return
+    if rollout.state == "withdrawn":
+        _reset_judge(rollout, now_ms)
+    step = len(rollout.plan.steps) - 1 if to_the_end else rollout.step + 1
+    _prepare(rollout, step, now_ms, "promoted", by)
+
+
+# --- moving on -----------------------------------------------------------------------------
+
+
+def _proceed(rollout: Rollout, seen: Seen) -> None:
+    now_ms, step = seen.now_ms, rollout.plan.steps[rollout.step]
+    if rollout.state in ("starting", "shifting") and seen.behind is not None:
+        _wait(rollout, *seen.behind)
+    elif rollout.state == "starting":
+        # The approval may have come long after the plan.
+        rollout.old_instances = rollout.wanted_old = seen.old or rollout.old_instances
+        _prepare(rollout, 0, now_ms)
+    elif rollout.state == "shifting":
+        _enter(rollout, "watching" if step == ALL else "judging", now_ms)
+    elif rollout.state == "preparing" and seen.new < rollout.wanted_new:
+        _wait(rollout, "instances")
+        if not rollout.is_on_hold and now_ms - rollout.since_ms >= 1000 * rollout.plan.ready_s:
+            _decide(rollout, "reverting", now_ms, "not-ready")
+    elif rollout.state == "held":
+        return
+    elif seen.blind and not (step == ALL and not rollout.plan.watch_s):
+        _wait(rollout, "counts", seen.blind)
+    elif rollout.state == "preparing":
+        if step == "confirm":
+            _enter(rollout, "held", now_ms)
+        elif not rollout.is_on_hold:
+            _shift(rollout, step, now_ms)
+    elif lacking := _lacks(rollout):
+        _wait(rollout, lacking)
+    elif rollout.is_on_hold:
+        return
+    elif step == ALL:
+        _decide(rollout, "retiring", now_ms)
+    else:
+        _prepare(rollout, rollout.step + 1, now_ms, tally=rollout.tally)
+
+
+def _lacks(rollout: Rollout) -> Wait:
+    """Return what the present step lacks to pass."""
+    plan, tally = rollout.plan, rollout.tally
+    is_all = rollout.percent == ALL
+    if is_all and not plan.watch_s:
+        return ""
+    judged_s = (tally.through_ms - rollout.shifted_ms) / 1000
+    if judged_s < (plan.watch_s if is_all else plan.step_s):
+        return "time"
+    calls = tally.new.calls - rollout.step_from_calls
+    # A quiet step may widen, since a wider one sees more calls. The last comparison may not.
+    may_widen = any(each not in ("confirm", ALL) for each in plan.steps[rollout.step + 1 :])
+    is_quiet = may_widen and judged_s >= _QUIET_STEPS * plan.step_s
+    if calls < (1 if is_quiet else plan.calls) or not tally.old.calls:
+        return "calls"
+    return "" if tally.is_calm else "doubt"
+
+
+def _prepare(
+    rollout: Rollout,
+    step: int,
+    now_ms: int,
+    cause: Cause = "",
+    by: str = "",
+    tally: Tally | None = None,
+) -> None:
+    rollout.step = step
+    percent = next(each for each in rollout.plan.steps[step:] if each != "confirm")
+    # A person who is asked before the first share wants to try the new instances.
+    if not rollout.plan.config and (rollout.plan.steps[step] != "confirm" or not rollout.percent):
+        rollout.wanted_new = max(rollout.wanted_new, rollout.instances_for(percent))
+    _enter(rollout, "preparing", now_ms, cause, by=by, tally=tally)
+
+
+def _shift(rollout: Rollout, percent: float, now_ms: int) -> None:
+    rollout.percent, rollout.shifted_ms = percent, now_ms
+    rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
+    rollout.needed = rollout.wanted_new
+    if percent == ALL:
+        from_ms = max(rollout.baseline_from_ms, now_ms - limits.ROLLOUT_BASELINE_MS)
+        rollout.tally = Tally(through_ms=aligned(from_ms), baseline_until_ms=now_ms)
+    rollout.step_from_calls = rollout.tally.new.calls
+    _enter(rollout, "shifting", now_ms)
+
+
+# --- judging -------------------------------------------------------------------------------
+
+
+def _has_struck(rollout: Rollout, seen: Seen) -> bool:
+    """Judge the new counts, and withdraw the new version if they speak against it."""
+    now_ms = seen.now_ms
+    cause: Cause | None = None
+    tally = rollout.tally
+    if seen.counts is not None:
+        if rollout.until_ms - now_ms <= limits.ROLLOUT_LEASE_MS - limits.ROLLOUT_RENEWAL_MS:
+            rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
+        cause, tally = _judged(rollout, seen.counts, now_ms)
+    # A loss that hits the old version too, as a failed machine room does, blames neither.
+    if not cause and seen.new < rollout.needed and seen.old >= _old_needed(rollout):
+        cause = "instances-lost"
+    if not cause:
+        return False
+    rollout.strikes += 1
+    rollout.tally = tally
+    if rollout.strikes >= _STRIKES_MAX:
+        _decide(rollout, "reverting", now_ms, cause)
+        return True
+    if rollout.percent == ALL:
+        # A baseline cannot tell a bad version from an outage, so compare side by side again.
+        shares = [n for n, each in enumerate(rollout.plan.steps[:-1]) if each != "confirm"]
+        rollout.step = shares[-1] if shares else rollout.step
+    _withdraw(rollout, now_ms, cause)
+    return True
+
+
+def _old_needed(rollout: Rollout) -> int:
+    return rollout.old_instances - len(rollout.cohort)
+
+
+def _judged(
+    rollout: Rollout, counts: Sequence[Interval], now_ms: int
+) -> tuple[Strike | None, Tally]:
+    """Add complete intervals to the tally. Incomplete ones can strike, but are not kept."""
+    tally, plan = rollout.tally, rollout.plan
+    complete_ms = now_ms - limits.ROLLOUT_LAG_MS - limits.ROLLOUT_INTERVAL_MS
+    warm_ms = rollout.shifted_ms + 500 * plan.step_s
+    # Calls of the new version that have passed a comparison belong to the baseline. Without them,
+    # it would lack the users that a sticky split had on that side.
+    is_pooled = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
+    for interval in counts:
+        start_ms, new, old = interval
+        end_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
+        if start_ms < tally.through_ms:
+            continue
+        if plan.config and start_ms < rollout.shifted_ms and end_ms > tally.baseline_until_ms:
+            # The cohort did not have the new version for all of this interval.
+            new = old = Calls()
+        if start_ms > complete_ms and tally is rollout.tally:
+            tally = tally.copied()
+        if is_pooled and end_ms <= tally.baseline_until_ms:
+            tally.add(Interval(start_ms, Calls(), new))
+        if strike := tally.add(
+            Interval(start_ms, new, old), is_cold=rollout.shifted_ms < end_ms <= warm_ms
+        ):
+            return strike, tally
+    return None, tally
+
+
+def _withdraw(rollout: Rollout, now_ms: int, cause: Cause) -> None:
+    rollout.percent = rollout.needed = 0
+    rollout.baseline_from_ms = now_ms + limits.ROLLOUT_INTERVAL_MS
+    _enter(rollout, "withdrawn", now_ms, cause, tally=rollout.tally)
+
+
+def _pause(rollout: Rollout, seen: Seen) -> None:
+    if seen.blind:
+        _wait(rollout, "counts", seen.blind)
+    elif seen.now_ms - rollout.since_ms < max(_PAUSE_MS_MIN, 500 * rollout.plan.step_s):
+        _wait(rollout, "time")
+    elif not rollout.is_on_hold:
+        _reset_judge(rollout, seen.now_ms)
+        # A strike during a `confirm`, or before the next share, is against the last share.
+        steps = rollout.plan.steps
+        tried = next((e.percent for e in rollout.events[::-1] if e.percent), 0)
+        step = steps.index(tried) if 0 < tried < ALL else rollout.step
+        _prepare(rollout, step, seen.now_ms)
+
+
+def _reset_judge(rollout: Rollout, now_ms: int) -> None:
+    rollout.tally = Tally(through_ms=aligned(now_ms))
+
+
+# --- ending --------------------------------------------------------------------------------
+
+
+def _decide(
+    rollout: Rollout, state: State, now_ms: int, cause: Cause = "", detail: str = "", by: str = ""
+) -> None:
+    was_proposed = rollout.state == "proposed"
+    rollout.percent = ALL if state == "retiring" else 0
+    rollout.is_on_hold = False
+    _enter(rollout, state, now_ms, cause, detail, by, rollout.tally)
+    if was_proposed:
+        # Nobody has approved that it changes anything.
+        rollout.state, rollout.is_tidy, rollout.is_told = "rolled-back", True, True
+
+
+def _leave(rollout: Rollout, seen: Seen) -> None:
+    if not rollout.acknowledged_ms:
+        if seen.behind is not None:
+            _wait(rollout, *seen.behind)
+            return
+        rollout.acknowledged_ms = seen.now_ms
+    is_promoted = rollout.state == "retiring"
+    has_callers = not rollout.plan.config and (seen.old if is_promoted else seen.new)
+    if has_callers and seen.now_ms - rollout.acknowledged_ms < 1000 * rollout.plan.grace_s:
+        _wait(rollout, "time")
+        return
+    if not is_promoted:
+        rollout.wanted_new = 0
+    elif not rollout.plan.config:
+        rollout.wanted_old = 0
+    _enter(rollout, "done" if is_promoted else "rolled-back", seen.now_ms)
+
+
+# --- recording -----------------------------------------------------------------------------
+
+
+def _wait(rollout: Rollout, what: Wait, detail: str = "") -> None:
+    rollout.waits_for, rollout.waits_detail = what, detail
+
+
+def _enter(
+    rollout: Rollout,
+    state: State,
+    now_ms: int,
+    cause: Cause = "",
+    detail: str = "",
+    by: str = "",
+    tally: Tally | None = None,
+) -> None:
+    rollout.state, rollout.since_ms = state, now_ms
+    _wait(rollout, "")
+    _note(rollout, now_ms, cause, detail, by, tally)
+
+
+def _note(
+    rollout: Rollout,
+    now_ms: int,
+    cause: Cause,
+    detail: str = "",
+    by: str = "",
+    tally: Tally | None = None,
+) -> None:
+    event = RolloutEvent(
+        time_ms=now_ms,
+        state=rollout.state,
+        percent=rollout.percent,
+        cause=cause,
+        detail=detail,
+        by=by,
+    )
+    if tally is not None:
+        event.new, event.old = tally.new.summary(), tally.old.summary()
+    rollout.events.append(event)
+    # The first event names the start.
+    del rollout.events[1 : max(1, len(rollout.events) + 1 - limits.ROLLOUT_EVENTS_MAX)]
+
+
+def aligned(time_ms: int) -> int:
+    """Return the start of the interval that a time is in."""
+    return time_ms - time_ms % limits.ROLLOUT_INTERVAL_MS

@@ -1,0 +1,171 @@
+"""A rollout as it is stored and as the API shows it. Pure."""
+
+from __future__ import annotations
+
+import math
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judge import CallSummary, Record, Tally
+from ssgovern.model import ServiceKey
+
+State = Literal[
+    "proposed",
+    "starting",
+    "preparing",
+    "shifting",
+    "judging",
+    "held",
+    "withdrawn",
+    "watching",
+    "retiring",
+    "reverting",
+    "done",
+    "rolled-back",
+]
+Cause = Literal[
+    "",
+    "failing",
+    "slow",
+    "instances-lost",
+    "not-ready",
+    "unjudged",
+    "alarm",
+    "rejected",
+    "item-changed",
+    "aborted",
+    "approved",
+    "promoted",
+    "hold",
+    "resumed",
+]
+Wait = Literal["", "approval", "instances", "callers", "cohort", "counts", "calls", "doubt", "time"]
+Step = Annotated[float, Field(ge=0.01, le=100)] | Literal["confirm"]
+Text = Annotated[str, Field(max_length=512, pattern=r"^[^\x00-\x1f\x7f]*$")]
+Seconds = Annotated[int, Field(ge=0, le=7 * 86_400)]
+
+PROMOTED, ROLLED_BACK = ("retiring", "done"), ("reverting", "rolled-back")
+ALL = 100.0
+AWAITING_ROLLOUT = "ssg-rollout"
+"""The label in the audience of a trial that no program receives until its rollout begins."""
+
+
+class RolloutPlan(Record):
+    """What to roll out, and how."""
+
+    to: Text = Field(default="", description="the new version of the service's instances")
+    config: Text = Field(default="", description="instead of `to`: an item with a trial version")
+    steps: list[Step] = Field(
+        default=[5.0, 25.0, 50.0],
+        max_length=limits.ROLLOUT_STEPS_MAX,
+        description="rising percentages, and `confirm` where a person decides; 100 follows",
+    )
+    sticky: Text = Field(default="", description="keeps a user on one side: `header:x-user`")
+    by: Literal["shares", "weights"] = Field(
+        default="shares", description="`weights` also sets the weights of the new instances"
+    )
+    fail_on: list[Text] = Field(
+        default=[],
+        max_length=limits.ROLLOUT_ALARMS_MAX,
+        description="alarms, as NAME or SERVICE/NAME, that roll it back when they fire",
+    )
+    instances: int = Field(
+        default=0, ge=0, le=100_000, description="new instances for all traffic; 0: as many as old"
+    )
+    calls: int = Field(default=300, ge=1, le=10**9, description="the calls that a step waits for")
+    step_s: int = Field(default=120, ge=20, le=86_400, description="the shortest step")
+    watch_s: Seconds = Field(default=600, description="with all traffic, before the old may go")
+    ready_s: Seconds = Field(default=600, description="for new instances to become healthy")
+    grace_s: Seconds = Field(default=90, description="for callers that acknowledge nothing")
+
+
+class RolloutEvent(Record):
+    """A change of state, or a person's command."""
+
+    time_ms: int
+    state: State
+    percent: float = Field(description="the new version's share of the traffic from then on")
+    cause: Cause = ""
+    detail: str = Field(default="", description="the alarm, or a program's objection")
+    by: str = Field(default="", description="the person; empty for the rollout itself")
+    new: CallSummary | None = Field(default=None, description="the counts behind a verdict")
+    old: CallSummary | None = None
+
+
+class RolloutWarning(Record):
+    """Something that the start found, and that limits what the rollout can do."""
+
+    kind: Literal["callers", "unconfirmed", "no-calls"]
+    detail: str = Field(default="", description="such as the callers that cannot obey shares")
+
+
+class Rollout(Record):
+    """One rollout of one service."""
+
+    namespace: str
+    group: str
+    service: str
+    number: int = Field(description="counts the service's rollouts")
+    plan: RolloutPlan
+    author: str = ""
+    comment: str = ""
+    started_ms: int
+    old_versions: list[str] = Field(default=[], description="those that ran at the start")
+    old_instances: int = Field(default=0, description="how many were healthy at the start")
+    old_config: int = Field(default=0, description="the item's version at the start")
+    new_config: int = Field(default=0, description="the item's version that is rolled out")
+    warnings: list[RolloutWarning] = Field(default=[])
+
+    state: State
+    since_ms: int
+    step: int = Field(default=0, description="an index into the plan's steps")
+    percent: float = Field(default=0, description="the new version's share of the traffic")
+    strikes: int = 0
+    is_on_hold: bool = False
+    waits_for: Wait = ""
+    waits_detail: str = ""
+    problem: str = Field(default="", description="why the last round could not act")
+    wanted_new: int = Field(default=0, description="how many new instances should run now")
+    wanted_old: int = Field(default=0, description="0 once the old instances may be stopped")
+    running_new: int = Field(default=0, description="healthy instances of the new version")
+    running_old: int = 0
+    events: list[RolloutEvent] = Field(default=[])
+    tally: Tally = Field(default_factory=Tally)
+
+    until_ms: int = Field(default=0, description="when callers fall back, unless it is renewed")
+    shifted_ms: int = Field(default=0, description="when the share last changed")
+    step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
+    needed: int = Field(default=0, description="fewer healthy new instances are a strike")
+    baseline_from_ms: int = 0
+    acknowledged_ms: int = Field(default=0, description="when all callers had left the loser")
+    cohort: list[str] = Field(default=[], description="the instances that try the item's version")
+    disabled: dict[str, str] = Field(default={}, description="the versions of those it disabled")
+    weights: dict[str, float] = Field(default={}, description="the weights that it has replaced")
+    is_told: bool = Field(default=False, description="whether its outcome went to the receivers")
+    is_tidy: bool = Field(default=False, description="whether its rule and marks are gone")
+
+    @property
+    def key(self) -> ServiceKey:
+        """The service."""
+        return ServiceKey(self.namespace, self.group, self.service)
+
+    @property
+    def is_decided(self) -> bool:
+        """Whether the outcome is fixed."""
+        return self.state in (*PROMOTED, *ROLLED_BACK)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether all callers have left the version that lost."""
+        return self.state in ("done", "rolled-back")
+
+    @property
+    def verdict(self) -> RolloutEvent | None:
+        """The event that fixed the outcome."""
+        return next((e for e in self.events if e.state in ("retiring", "reverting")), None)
+
+    def instances_for(self, percent: float) -> int:
+        """Return the number of new instances that a share of the traffic needs."""
+        return math.ceil(percent * (self.plan.instances or self.old_instances) / ALL)

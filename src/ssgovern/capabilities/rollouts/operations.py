@@ -1,0 +1,179 @@
+"""The operations on rollouts that the native protocol, the HTTP API and the console share.
+
+Steering a rollout needs the right to publish the item that it writes. The driver then acts with the
+node's rights, so where that item needs approval, the plan needs it, once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+
+from ssgovern.capabilities.rollouts import bodies, limits, machine, starting, steering
+from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.service import RolloutService
+from ssgovern.capabilities.rules.language.items import check_service
+from ssgovern.errors import (
+    NotFoundError,
+    PermissionDeniedError,
+    RevisionConflictError,
+    UnsupportedTypeError,
+)
+from ssgovern.model import Reach, ServiceKey, check_key, check_name
+from ssgovern.service.access import person_of
+from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS
+
+_WRITE_TRIES = 5
+_RECENT_MS = 86_400_000
+_POLL_S = 0.2
+
+
+class RolloutOperations:
+    """The operations of one caller. `check` raises unless the caller has a right."""
+
+    def __init__(
+        self, service: RolloutService, caller: str, check: Callable[[str, ServiceKey], None]
+    ) -> None:
+        self._service = service
+        self._ledger = service.ledger
+        self._caller = caller
+        self._check = check
+
+    async def newest(self, key: ServiceKey) -> Rollout:
+        """Return a service's newest rollout. Raises NotFoundError."""
+        return (await self._newest(key)).rollout
+
+    async def history(self, key: ServiceKey) -> bodies.RolloutList:
+        """Return the rollouts of a service."""
+        if (found := await self._read(key)) is None:
+            return bodies.RolloutList(rollouts=[])
+        past = [e for e in await self._ledger.past(key) if e.number < found.rollout.number]
+        return bodies.RolloutList(rollouts=[found.rollout, *past])
+
+    async def recent(self, namespace: str, reach: Reach | None) -> bodies.RolloutList:
+        """Return the newest rollout of each service that had one in the last day."""
+        check_name("namespace", namespace)
+        since_ms = self._service.runtime.wall_ms() - _RECENT_MS
+        found = await self._ledger.changed_since(namespace, since_ms)
+        return bodies.RolloutList(
+            rollouts=[e for e in found if reach is None or reach.matches(e.key)]
+        )
+
+    async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
+        """Start a rollout, and wait a moment for callers to have its first rule.
+
+        If a rollout with the same plan is running, return that one.
+        """
+        return await self._stored(partial(self._start, key, asked))
+
+    async def _start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> StoredRollout:
+        service, plan = self._service, starting.completed(asked)
+        found = await self._read(key)
+        check_service(key.service)
+        self._check("config-publish", _item_of(key, plan))
+        if not plan.config:
+            self._check("write", key)
+        if service.registry.placement.apply_version < APPLY_VERSION_WITH_MARKS:
+            raise UnsupportedTypeError("not every node can drive rollouts yet: upgrade all")
+        last = None if found is None else found.rollout
+        if found is not None and last is not None and not last.is_over:
+            if last.plan == plan and not plan.config and not last.is_decided:
+                return found
+            raise RevisionConflictError(
+                f"rollout {last.number} of {key.service} is {last.state}: wait for it with "
+                f"`ss-govern rollout status {key.service} --wait`, or abort it"
+            )
+        if last is not None and not last.is_tidy and plan.config:
+            raise RevisionConflictError(
+                f"instances that lost rollout {last.number} of {key.service} still run: stop them"
+            )
+        now_ms = service.runtime.wall_ms()
+        rollout = Rollout(
+            **key._asdict(),
+            number=1 if last is None else last.number + 1,
+            plan=plan,
+            author=self._caller,
+            comment=asked.comment,
+            started_ms=now_ms,
+            state="proposed",
+            since_ms=now_ms,
+            disabled={} if last is None else last.disabled,
+            weights={} if last is None else last.weights,
+        )
+        registry = await service.cluster.registry(key.namespace)
+        is_approved = await starting.survey(rollout, registry, service.observer)
+        if is_approved or not service.config.is_protected(_item_of(key, plan)):
+            machine.begin(rollout, now_ms, self._caller)
+        else:
+            machine.propose(rollout, now_ms, self._caller)
+        if last is not None:
+            await self._ledger.archive(last)
+        return StoredRollout(0 if found is None else found.version, rollout)
+
+    async def command(self, key: ServiceKey, asked: bodies.RolloutCommandAsk) -> Rollout:
+        """Apply a command. The driver carries it out within a second."""
+
+        async def obey() -> StoredRollout:
+            found = await self._newest(key)
+            self._check_command(found.rollout, asked)
+            now_ms = self._service.runtime.wall_ms()
+            machine.obey(found.rollout, asked.command, self._caller, now_ms)
+            return found
+
+        return await self._stored(obey)
+
+    async def _stored(self, change: Callable[[], Awaitable[StoredRollout]]) -> Rollout:
+        """Store the result of a change, which is made again if the driver has written meanwhile."""
+        for tries_left in reversed(range(_WRITE_TRIES)):
+            version, rollout = await change()
+            try:
+                await self._ledger.write(rollout, version)
+            except RevisionConflictError:
+                if not tries_left:
+                    raise
+            else:
+                return await self._started(rollout)
+        raise AssertionError("the last try returns or raises")
+
+    def _check_command(self, rollout: Rollout, asked: bodies.RolloutCommandAsk) -> None:
+        is_approval = asked.command == "approve"
+        item = _item_of(rollout.key, rollout.plan)
+        try:
+            self._check("config-approve" if is_approval else "config-publish", item)
+        except PermissionDeniedError:
+            if not (asked.command == "abort" and rollout.state == "proposed"):
+                raise
+            self._check("config-approve", item)
+        if is_approval and person_of(self._caller) == person_of(rollout.author):
+            raise PermissionDeniedError(
+                "somebody else has to approve your rollout", action="config-approve"
+            )
+        if asked.number not in (0, rollout.number) or asked.step not in (None, rollout.step):
+            raise RevisionConflictError("the rollout has moved on: look at it again")
+
+    async def _started(self, rollout: Rollout) -> Rollout:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.ROLLOUT_START_MS / 1000):
+                while rollout.state == "starting":
+                    await asyncio.sleep(_POLL_S)
+                    rollout = await self.newest(rollout.key)
+        return rollout
+
+    async def _read(self, key: ServiceKey) -> StoredRollout | None:
+        check_key(key)
+        self._check("read", key)
+        return await self._ledger.read(item_of(key))
+
+    async def _newest(self, key: ServiceKey) -> StoredRollout:
+        if (found := await self._read(key)) is None:
+            raise NotFoundError(
+                f"{key.service} has had no rollout: see `ss-govern rollout start --help`"
+            )
+        return found
+
+
+def _item_of(key: ServiceKey, plan: RolloutPlan) -> ServiceKey:
+    return key._replace(service=plan.config or steering.route_of(key.service).item)

@@ -1,0 +1,120 @@
+"""A node's part in rollouts: it drives those whose ledger is in a shard that it leads.
+
+A failover of that shard therefore hands the rollout to another node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.configuration.item import CONFIG, Item
+from ssgovern.capabilities.configuration.service import ConfigService
+from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts.driver import RolloutDriver
+from ssgovern.capabilities.rollouts.ledger import ACTIVE, NEWEST, RolloutLedger
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.observing import Observer, TelemetryObserver
+from ssgovern.capabilities.rollouts.steering import author_of
+from ssgovern.errors import SsGovernError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
+from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.topics import topic_of
+from ssgovern.node.lifecycle import RunContext
+from ssgovern.runtime import Runtime
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.access import Principal
+from ssgovern.service.audit import Audit
+from ssgovern.service.registry import RegistryService
+
+_logger = logging.getLogger("ssgovern.rollouts")
+
+_FIRST = topic_of(CONFIG, ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, NEWEST))
+
+
+class RolloutService:
+    """The rollouts of one node. Use it only from the node's event loop."""
+
+    def __init__(self, registry: RegistryService) -> None:
+        self.registry = registry
+        self.cluster: ClusterClient
+        self.ledger: RolloutLedger
+        self.observer: Observer
+        self.config: ConfigService
+        self.runtime: Runtime
+        self.audit: Audit
+        self._active: dict[ServiceKey, tuple[int, bool]] = {}
+        """For each ledger of this node, its revision, and whether it then needed a driver."""
+
+    def attach(
+        self, cluster: ClusterClient, services: Mapping[str, Any], runtime: Runtime, audit: Audit
+    ) -> None:
+        """Give the service the other parts of its node."""
+        self.cluster, self.ledger = cluster, RolloutLedger(cluster)
+        self.config, self.runtime, self.audit = services[CONFIG], runtime, audit
+        self.observer = TelemetryObserver(services["telemetry"], cluster)
+
+    async def drive(self) -> None:
+        """Keep one task for each rollout that is this node's to drive, until cancelled."""
+        tasks: dict[ServiceKey, asyncio.Task[None]] = {}
+        async with TaskGroup() as group:
+            while True:
+                await asyncio.sleep(limits.ROLLOUT_ROUND_MS / 1000)
+                tasks = {topic: task for topic, task in tasks.items() if not task.done()}
+                for topic in self._ledgers():
+                    if topic not in tasks and self._is_mine(topic):
+                        tasks[topic] = group.create_task(self._drive_one(topic), name="rollout")
+
+    async def _drive_one(self, topic: ServiceKey) -> None:
+        wall_ms = self.runtime.wall_ms
+        driver = RolloutDriver(
+            topic.service, self.cluster, self.observer, wall_ms, self._on_verdict
+        )
+        while self._is_mine(topic):
+            try:
+                await driver.run_round()
+            except Exception:
+                # The node's other work goes on, and callers fall back when the rule ends.
+                _logger.exception("driving the rollout in %s failed", topic.service)
+                await asyncio.sleep(limits.ROLLOUT_RENEWAL_MS / 1000)
+            await asyncio.sleep(limits.ROLLOUT_ROUND_MS / 1000)
+
+    def _ledgers(self) -> Iterator[ServiceKey]:
+        for topic in self.registry.directories.like(_FIRST.group).after(_FIRST):
+            if topic[:2] != _FIRST[:2] or not topic.service.startswith(NEWEST):
+                return
+            yield topic
+
+    def _is_mine(self, topic: ServiceKey) -> bool:
+        part = self.registry.state_of(topic).parts.get(CONFIG)
+        item = None if part is None else part.topics.get(topic)
+        if not isinstance(item, Item):
+            return False
+        if self._active.get(topic, (0, False))[0] != item.revision:
+            present = item.present
+            self._active[topic] = item.revision, present is not None and ACTIVE in present.labels
+        if self._active[topic][1]:
+            with suppress(SsGovernError):
+                self.registry.placement.check_write(shard_of(*topic))
+                return True
+        return False
+
+    def _on_verdict(self, rollout: Rollout) -> None:
+        outcome = wording.outcome(rollout)
+        _logger.info("%s: %s", author_of(rollout), outcome)
+        action = "promote_rollouts" if rollout.state == "retiring" else "abort_rollouts"
+        who = Principal(author_of(rollout), "")
+        self.audit.note(who, "", "rollout", action, "/".join(rollout.key), detail=outcome)
+
+
+@asynccontextmanager
+async def run(context: RunContext[RolloutService, None]) -> AsyncIterator[None]:
+    """Attach the service to its node, and drive rollouts."""
+    service = context.service
+    service.attach(context.cluster, context.services, context.runtime, context.audit)
+    context.start(service.drive(), "driver")
+    yield

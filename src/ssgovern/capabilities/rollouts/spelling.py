@@ -1,0 +1,27 @@
+"""Reads a list of steps as people write it. Pure."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+
+from ssgovern.capabilities.rules.language import values
+from ssgovern.errors import InvalidArgumentError
+
+
+def read_steps(text: str) -> list[float | str]:
+    """Read `5%,confirm,50%`. Raises InvalidArgumentError."""
+    steps: list[float | str] = []
+    plain = re.sub(r"\s+%", "%", unicodedata.normalize("NFKC", text).lower())
+    for word in re.split(r"[\s,;>、]+", plain.strip(" ,;")):
+        try:
+            share = 1.0 if word in ("confirm", "all") else values.share(word)
+        except values.RuleSyntaxError:
+            share = 0.0
+        if share < 0.0001:
+            raise InvalidArgumentError(
+                f"{word[:40]!r} is no step: write shares from 0.01%, as in 5%,confirm,50%",
+                field="steps",
+            )
+        steps.append(word if word == "confirm" else round(100 * share, 2))
+    return steps

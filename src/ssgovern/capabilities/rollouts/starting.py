@@ -1,0 +1,155 @@
+"""Checks a plan against the service as it runs, and builds its rollout."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from ssgovern.capabilities.rollouts import limits, machine, steering
+from ssgovern.capabilities.rollouts.model import (
+    ALL,
+    AWAITING_ROLLOUT,
+    Rollout,
+    RolloutPlan,
+    RolloutWarning,
+)
+from ssgovern.capabilities.rollouts.observing import Observer, alarms_named
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.rules.language.values import suggestion
+from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.client.registry import Registry
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    Retry,
+    RevisionConflictError,
+    SsGovernError,
+    UnavailableError,
+)
+from ssgovern.model import check_name
+
+_NAMED_MAX = 10
+_RECENT_MS = 120_000
+
+
+def completed(plan: RolloutPlan) -> RolloutPlan:
+    """Return a plan whose last step is all traffic. Raises InvalidArgumentError."""
+    if bool(plan.to) == bool(plan.config):
+        raise InvalidArgumentError("name either the new version or an item", field="to")
+    if plan.config:
+        check_name("config", plan.config)
+        for name, default in (("sticky", ""), ("by", "shares"), ("instances", 0)):
+            if getattr(plan, name) != default:
+                raise InvalidArgumentError(
+                    f"`{name}` is for a new version: an item goes to whole instances", field=name
+                )
+    steps = plan.steps if plan.steps[-1:] == [ALL] else [*plan.steps, ALL]
+    shares = [each for each in steps if each != "confirm"]
+    if any(earlier >= later for earlier, later in pairwise(shares)):
+        raise InvalidArgumentError("the shares must rise, and 100 % must be last", field="steps")
+    return RolloutPlan.model_validate({**plan.model_dump(), "steps": steps})
+
+
+async def survey(rollout: Rollout, registry: Registry, observer: Observer) -> bool:
+    """Record in a new rollout what runs now, and the warnings. Raises if it cannot work.
+
+    Returns whether a second person has already approved it.
+    """
+    plan, service = rollout.plan, rollout.service
+    instances = await registry.get(service, group=rollout.group)
+    running = [each for each in steering.serving(rollout, instances) if each.enabled]
+    old = [each for each in running if plan.config or each.version != plan.to]
+    if not old:
+        reason = f"runs only {plan.to} already" if running else "has no healthy instance"
+        raise NotFoundError(f"{service} {reason}, so there is nothing to compare with")
+    rollout.old_instances = len(old)
+    is_approved = False
+    if plan.config:
+        is_approved = await _survey_item(rollout, registry)
+    else:
+        rollout.old_versions = sorted({each.version for each in old})
+        await _survey_callers(rollout, registry)
+    await _survey_counts(rollout, observer)
+    if plan.fail_on:
+        await _survey_alarms(rollout, registry, observer)
+    return is_approved
+
+
+async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
+    items, name, group = registry.configuration, rollout.plan.config, rollout.group
+    trial = await items.trial(name, group=group)
+    if trial is None or trial.audience is None:
+        raise NotFoundError(f"no version of {name} is on trial: give the new one with --file")
+    if rollout.old_instances < 2 and any(e not in ("confirm", ALL) for e in rollout.plan.steps):
+        raise InvalidArgumentError(
+            f"{rollout.service} has one instance, and steps compare some with the others: start a "
+            "second one, or compare it with its own past by --steps all",
+            field="steps",
+        )
+    rollout.new_config = trial.version
+    rollout.old_config = (await items.get(name, group=group, masked=True)).version
+    followers = (await items.followers(name, group=group)).subscribers
+    if rejecting := [each for each in followers if each.rejection]:
+        raise RevisionConflictError(
+            f"{rejecting[0].client_name} at {rejecting[0].address} rejects its version of {name} "
+            f"already: see `ss-govern config followers {name}`"
+        )
+    if (confirming := sum(bool(each.version) for each in followers)) < rollout.old_instances:
+        rollout.warnings.append(RolloutWarning(kind="unconfirmed", detail=str(confirming)))
+    return bool(trial.approved_by) and trial.audience.labels == {AWAITING_ROLLOUT: rollout.service}
+
+
+async def _survey_callers(rollout: Rollout, registry: Registry) -> None:
+    store, name = RuleStore(registry, rollout.group), steering.route_of(rollout.service)
+    if any(e.name == name and not e.is_of_rollout for e in await store.stored(rollout.service)):
+        raise RevisionConflictError(f"rollouts write {name.title}: give yours another `part`")
+    share = next(each for each in rollout.plan.steps if each != "confirm")
+    first = rollout.model_copy(update={"percent": share, "until_ms": rollout.started_ms})
+    try:
+        checked = await store.check(steering.route_text(first))
+        await store.try_publish(checked)
+    except InvalidArgumentError as error:
+        # The position in a document that the user has not written would only confuse.
+        reason = error.message.partition(": ")[2] if "line" in error.fields else error.message
+        raise InvalidArgumentError(f"the rollout's rule cannot be published: {reason}") from None
+    unable = await store.unable(checked.document)
+    named = [f"{e.client.client_name} at {e.client.address}" for e in unable]
+    position = (await registry.subscribers(rollout.service, group=rollout.group)).position
+    if position is not None:
+        wait_s = limits.ROLLOUT_ACKNOWLEDGED_MS / 1000
+        delivery = await registry.await_applied(
+            rollout.service, position, group=rollout.group, timeout=wait_s
+        )
+        named = [*(f"port {e}" for e in delivery.unconfirmed_ports), *named]
+    if named:
+        more = f" (+{len(named) - _NAMED_MAX})" if len(named) > _NAMED_MAX else ""
+        detail = ", ".join(named[:_NAMED_MAX]) + more
+        rollout.warnings.append(RolloutWarning(kind="callers", detail=detail))
+
+
+async def _survey_counts(rollout: Rollout, observer: Observer) -> None:
+    now_ms = rollout.started_ms
+    try:
+        counts = await observer.counts(rollout, machine.aligned(now_ms - _RECENT_MS), now_ms)
+    except SsGovernError as error:
+        failure = UnavailableError(f"the judge needs the counts of calls: {error.message}")
+        failure.retry = Retry.NEVER
+        raise failure from None
+    if not any(each.old.total for each in counts):
+        rollout.warnings.append(RolloutWarning(kind="no-calls"))
+
+
+async def _survey_alarms(rollout: Rollout, registry: Registry, observer: Observer) -> None:
+    store = RuleStore(registry, rollout.group)
+    for name in rollout.plan.fail_on:
+        known: list[str] = []
+        for service, alarm in alarms_named(name, rollout.service):
+            stored = await store.stored(service, EVERY_SERVICE)
+            documents = [e.document for e in stored if e.document and e.name.kind == "alarm"]
+            known = [rule.name for each in documents for rule in each.rules if rule.on]
+            if alarm in known:
+                break
+        else:
+            hint = suggestion(name, known) if known else "publish a rule of kind alarm"
+            raise NotFoundError(f"there is no alarm {name!r}: {hint}")
+    if firing := await observer.firing(rollout):
+        raise RevisionConflictError(f"the alarm {firing[0]!r} fires already: resolve it first")

@@ -1,0 +1,262 @@
+"""Derives from a rollout's state the route rule, the marks on instances, and the trial. Pure.
+
+The driver compares these with what is stored in every round, so an interrupted change is completed
+by whichever driver comes next.
+
+Invariants: a mark is recorded in the rollout before it is set, so none is forgotten. A version's
+instances are disabled only while the other version has a healthy one.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from ssgovern import limits as core_limits
+from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.matching import is_literal
+from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
+from ssgovern.model import Instance, Status
+
+_ORDER = 1_000
+"""A team's own rules, such as those for testers, come first."""
+_WEIGHED_PERCENT_MAX = 99.0
+"""Old instances keep their weights, so that callers can fall back to them without a driver."""
+
+
+def author_of(rollout: Rollout) -> str:
+    """Return the author of the versions that a rollout publishes."""
+    return f"{ROLLOUT_AUTHOR}{rollout.number} of {rollout.service}"
+
+
+def route_of(service: str) -> DocumentName:
+    """Return the name of the document through which a service's rollouts steer."""
+    return DocumentName(service, "route", "rollout")
+
+
+# --- instances -----------------------------------------------------------------------------
+
+
+class Sides(NamedTuple):
+    """The instances that could serve, were it not for the rollout's own marks."""
+
+    new: list[Instance]
+    old: list[Instance]
+
+
+def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:
+    """Return the healthy instances outside of lanes, disregarding the rollout's own marks."""
+    return [
+        each
+        for each in instances
+        if each.status is Status.UP
+        and each.healthy
+        and (each.enabled or each.id in rollout.disabled)
+        and (each.weight > 0 or each.id in rollout.weights)
+        and not each.metadata.get("lane")
+    ]
+
+
+def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
+    """Divide the serving instances between the new and the old version."""
+    found = serving(rollout, instances)
+    if rollout.plan.config:
+        new = [each for each in found if rollout.percent == ALL or each.id in rollout.cohort]
+        return Sides(new, [each for each in found if each not in new])
+    return Sides(
+        [each for each in found if each.version == rollout.plan.to],
+        [each for each in found if each.version in rollout.old_versions],
+    )
+
+
+def losers(rollout: Rollout, sides: Sides) -> list[Instance]:
+    """Return the instances that still need the rule of a decided rollout to keep calls away."""
+    if rollout.plan.config:
+        return []
+    return sides.old if rollout.state in PROMOTED else sides.new
+
+
+class Mark(NamedTuple):
+    """A change of one instance."""
+
+    instance: Instance
+    enabled: bool | None = None
+    weight: float | None = None
+
+
+def plan_marks(rollout: Rollout, instances: Sequence[Instance]) -> list[Mark]:
+    """Record the marks that the state calls for; return the changes, those that add traffic first.
+
+    Marks reach the callers that obey no rules.
+    """
+    sides = sides_of(rollout, instances)
+    marks = [*_plan_switches(rollout, instances, sides), *_plan_weights(rollout, instances, sides)]
+    return sorted(marks, key=lambda each: each.enabled is False)
+
+
+def _plan_switches(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
+    state = rollout.state
+    is_new_off = not rollout.percent and state != "held" and not rollout.plan.config
+    off, on = (sides.old, sides.new) if state in PROMOTED else (sides.new, sides.old)
+    if not (is_new_off or (state in PROMOTED and not rollout.plan.config)) or not on:
+        off, on = [], [*on, *off]
+    adds = {each.id for each in off} if state in ("withdrawn", "reverting", "retiring") else set()
+    wanted, before = {each.id for each in on}, rollout.disabled
+    rollout.disabled, marks = {}, []
+    for each in instances:
+        if each.enabled and each.id in adds:
+            rollout.disabled[each.id] = each.version
+            marks.append(Mark(each, enabled=False))
+        elif not each.enabled and each.id in before:
+            rollout.disabled[each.id] = before[each.id]
+            is_replaced = each.version != before[each.id]
+            # In a rollout of configuration, the mark is that of an earlier rollout's loser.
+            if is_replaced or (each.id in wanted and not rollout.plan.config):
+                marks.append(Mark(each, enabled=True))
+    return marks
+
+
+def _plan_weights(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
+    is_weighing = rollout.plan.by == "weights" and sides.old and rollout.state != "held"
+    # A loser keeps its weight of 0 until it is disabled.
+    is_weighing = is_weighing and rollout.state not in (*PROMOTED, "rolled-back")
+    weighed = {each.id for each in sides.new} if is_weighing else set()
+    percent = min(rollout.percent, _WEIGHED_PERCENT_MAX)
+    total = sum(each.weight for each in sides.old) * percent / (ALL - percent)
+    weight = min(round(total / (len(weighed) or 1), 2), core_limits.WEIGHT_MAX)
+    before, rollout.weights, marks = rollout.weights, {}, []
+    for each in instances:
+        own = before.get(each.id, each.weight)
+        wanted = weight if each.id in weighed else own
+        if each.id in weighed or each.weight != own:
+            rollout.weights[each.id] = own
+        if each.weight != wanted:
+            marks.append(Mark(each, weight=wanted))
+    return marks
+
+
+# --- the route -----------------------------------------------------------------------------
+
+
+def route_text(rollout: Rollout) -> str:
+    """Return the route document that a rollout of a version needs now.
+
+    The new version's share ends by itself at `until`, and the next rule selects the old version.
+    """
+    to, olds = rollout.plan.to, rollout.old_versions
+    new = [_pattern(to)]
+    # Instances without a version can be selected only as those that are not new.
+    old = [f"!{_pattern(to)}"] if "" in olds else [_pattern(each) for each in olds]
+    rules: list[dict[str, object]] = []
+    if rollout.state in PROMOTED:
+        # Exclude the loser, so that a third version gets traffic while the rule lasts.
+        rest = {"version": ["*", *(f"!{_pattern(each)}" for each in olds if each)]}
+        rules.append({"name": "not the old version", "to": rest})
+    elif rollout.state in ROLLED_BACK:
+        rules.append({"name": "not the new version", "to": {"version": f"!{_pattern(to)}"}})
+    else:
+        if rollout.percent:
+            rules.append({"name": "new version", **_share(rollout, new, old)})
+        rules.append({"name": "old version", "to": {"version": old}})
+    lines = [
+        f"# Rollout {rollout.number} writes this document. Steer it with `ss-govern rollout`.",
+        *("kind: route", f"service: {_quoted(rollout.service)}", "part: rollout", "rules:"),
+    ]
+    for rule in rules:
+        fields = {**rule, "order": _ORDER}.items()
+        lines += [f"{' ' if n else '-'} {name}: {_quoted(e)}" for n, (name, e) in enumerate(fields)]
+    return "\n".join(lines) + "\n"
+
+
+def _share(rollout: Rollout, new: list[str], old: list[str]) -> dict[str, object]:
+    until = datetime.fromtimestamp(rollout.until_ms // 1000, UTC).isoformat()
+    if rollout.percent == ALL:
+        return {"until": until, "to": {"version": new}}
+    parts = round(100 * rollout.percent)
+    unit = math.gcd(parts, 100)
+    split = [
+        {"to": {"version": old}, "weight": (10_000 - parts) // unit},
+        {"to": {"version": new}, "weight": parts // unit},
+    ]
+    # The other end of the split selects other sticky users, in case one of them caused the strike.
+    found: dict[str, object] = {"until": until, "split": split[::-1] if rollout.strikes else split}
+    return found | ({"sticky": rollout.plan.sticky} if rollout.plan.sticky else {})
+
+
+def _pattern(version: str) -> str:
+    if is_literal(version):
+        return version
+    return "~" + re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", version)
+
+
+def _quoted(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)
+
+
+# --- the trial -----------------------------------------------------------------------------
+
+
+def choose_cohort(rollout: Rollout, instances: Sequence[Instance]) -> None:
+    """Choose the instances that try an item's version. A wider step keeps the earlier ones."""
+    if not 0 < rollout.percent < ALL:
+        rollout.cohort = []
+    if rollout.state != "shifting" or rollout.percent == ALL:
+        return
+    found = [each for each in serving(rollout, instances) if each.enabled]
+    # Programs that read the item through another registry's port are known only by their host.
+    by_host = len({each.host for each in found}) > 1
+    units: dict[str, list[str]] = {}
+    for each in found:
+        units.setdefault(each.host if by_host else each.id, []).append(each.id)
+    ordered = sorted(units, reverse=bool(rollout.strikes))
+    ordered.sort(key=lambda unit: not {*units[unit]} & {*rollout.cohort})
+    wanted = min(math.ceil(rollout.percent * rollout.old_instances / ALL), len(found) - 1)
+    for unit in ordered[:-1]:
+        added = [each for each in units[unit] if each not in rollout.cohort]
+        is_full = len(rollout.cohort) + len(added) > limits.ROLLOUT_COHORT_MAX
+        if len(rollout.cohort) < wanted and not is_full:
+            rollout.cohort += added
+    rollout.needed = len(rollout.cohort)
+
+
+class Restore(NamedTuple):
+    """Publish an earlier version of the item again."""
+
+    version: int
+    audience: Audience | None = None
+
+
+def is_foreign(rollout: Rollout, newest: ConfigVersion) -> bool:
+    """Whether somebody else has changed the item since the rollout began."""
+    return newest.version != rollout.new_config and newest.author != author_of(rollout)
+
+
+def plan_trial(
+    rollout: Rollout, present: ConfigVersion, newest: ConfigVersion, instances: Sequence[Instance]
+) -> Restore | None:
+    """Return the next version that the item needs, or None if it has the right ones."""
+    is_new = present.author == author_of(rollout) and present.restores == rollout.new_config
+    if is_new:
+        return None if rollout.percent == ALL else Restore(rollout.old_config)
+    if is_foreign(rollout, newest):
+        return None
+    if rollout.percent == ALL:
+        return Restore(rollout.new_config)
+    if not rollout.cohort:
+        is_untouched = newest.version == rollout.new_config and rollout.state not in ROLLED_BACK
+        return None if is_untouched or newest.audience is None else Restore(rollout.old_config)
+    members = [each for each in instances if each.id in rollout.cohort]
+    shared = {each.host for each in instances if each.id not in rollout.cohort}
+    names = {each.address for each in members} | ({each.host for each in members} - shared)
+    # A member that restarts must find the same version again.
+    is_kept = newest.audience is not None and newest.author == author_of(rollout)
+    if not names or (is_kept and newest.audience and names <= {*newest.audience.names}):
+        return None
+    return Restore(rollout.new_config, Audience(names=tuple(sorted(names))))

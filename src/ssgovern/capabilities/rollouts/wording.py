@@ -1,0 +1,256 @@
+"""Sentences about a rollout, in English and Chinese, for the command, the console and messages.
+
+Pure. `language` is 0 for English and 1 for Chinese.
+"""
+
+from __future__ import annotations
+
+from urllib.parse import quote
+
+from ssgovern.capabilities.rollouts.judge import CallSummary
+from ssgovern.capabilities.rollouts.model import (
+    ALL,
+    Cause,
+    Rollout,
+    RolloutEvent,
+    RolloutWarning,
+    Wait,
+)
+from ssgovern.model import ServiceKey
+
+_STATES = {
+    "proposed": ("awaiting approval", "等待审批"),
+    "starting": ("starting", "正在启动"),
+    "preparing": ("preparing", "准备中"),
+    "shifting": ("shifting", "正在切流"),
+    "judging": ("judging", "评判中"),
+    "held": ("awaiting confirmation", "等待确认"),
+    "withdrawn": ("withdrawn", "已撤回"),
+    "watching": ("watching", "观察中"),
+    "retiring": ("promoted, draining", "已全量，正在摘流"),
+    "reverting": ("rolled back, draining", "已回滚，正在摘流"),
+    "done": ("done", "已完成"),
+    "rolled-back": ("rolled back", "已回滚"),
+}
+_OUTCOMES = {"retiring": ("promoted", "已全量发布"), "reverting": ("rolled back", "已回滚")}
+_CAUSES: dict[Cause, tuple[str, str]] = {
+    "": ("", ""),
+    "failing": ("{new} fails more calls than {old}", "{new} 的失败调用多于 {old}"),
+    "slow": ("{new} is slower than {old}", "{new} 比 {old} 慢"),
+    "instances-lost": ("instances of {new} were lost", "{new} 的实例已失联"),
+    "not-ready": ("too few instances of {new} became healthy", "{new} 的健康实例数量不足"),
+    "unjudged": ("nobody could judge it for 5 minutes", "已有 5 分钟无法评判"),
+    "alarm": ("the alarm {detail} fired", "告警 {detail} 已触发"),
+    "rejected": ("{detail} rejected {new}", "{detail} 拒绝了 {new}"),
+    "item-changed": ("somebody else changed the item", "配置项已被他人修改"),
+    "aborted": ("aborted", "已中止"),
+    "approved": ("approved", "已批准"),
+    "promoted": ("moved on", "已手动推进"),
+    "hold": ("put on hold", "已暂停"),
+    "resumed": ("resumed", "已继续"),
+}
+_WAITS: dict[Wait, tuple[str, str]] = {
+    "": ("", ""),
+    "approval": ("a second person has to approve it", "需要另一人批准"),
+    "instances": (
+        "waiting for instances of {new}: {running} of {wanted} are healthy",
+        "等待 {new} 的实例：需要 {wanted} 个，{running} 个健康",
+    ),
+    "callers": ("waiting for callers to acknowledge {detail}", "等待调用方确认 {detail}"),
+    "cohort": (
+        "no program of {detail} has taken {new}: its SDK may be too old",
+        "{detail} 上没有程序采用 {new}：其 SDK 可能过旧",
+    ),
+    "counts": ("no counts, so nothing can pass: {detail}", "没有调用统计，无法通过：{detail}"),
+    "calls": (
+        "waiting for calls of both versions: {calls} of {enough} reached {new}",
+        "等待两个版本的调用：{new} 需要 {enough} 次，已有 {calls} 次",
+    ),
+    "doubt": ("{new} looks worse, but it is too early to say", "{new} 看起来更差，但证据还不足"),
+    "time": ("", ""),
+}
+_TIMES = {
+    "withdrawn": ("the step is tried again shortly", "稍后重试这一步"),
+    "retiring": (
+        "{grace} s for callers that acknowledge nothing",
+        "为不发确认的调用方留出 {grace} 秒",
+    ),
+    "judging": ("comparing for at least {step} s", "至少比较 {step} 秒"),
+    "watching": ("{old} stays ready for {watch} s", "{old} 继续待命 {watch} 秒"),
+}
+_ENDS = {
+    "held": ("promote it to go on, or abort it", "请推进或中止"),
+    "done": ("the instances of {old} can be stopped", "可以停止 {old} 的实例了"),
+    "rolled-back": ("the instances of {new} can be stopped", "可以停止 {new} 的实例了"),
+}
+_WARNINGS = {
+    "callers": (
+        (
+            "these callers cannot obey shares, and call a new instance as soon as it is healthy: "
+            "{detail}. For those that obey weights, as Dubbo does, use --by weights"
+        ),
+        (
+            "这些调用方无法遵守比例，新实例一旦健康就会被它们调用：{detail}。"
+            "对于遵守权重的调用方（如 Dubbo），请使用 --by weights"
+        ),
+    ),
+    "weights": (
+        "these callers follow the steps only if they balance by weight: {detail}",
+        "这些调用方只有按权重均衡时才会跟随步骤：{detail}",
+    ),
+    "unconfirmed": (
+        (
+            "only {detail} programs report their version of the item: the judge assumes that the "
+            "other instances use a version when they receive it"
+        ),
+        "只有 {detail} 个程序报告该配置项的版本：评判假定其他实例收到版本后即会采用",
+    ),
+    "no-calls": (
+        "no call was counted just before the start: a step waits for calls, or for `promote`",
+        "开始前没有统计到任何调用：每一步都会等待调用，或等待 promote",
+    ),
+}
+
+
+def page_of(key: ServiceKey) -> str:
+    """Return the console's page of a service's rollouts."""
+    return "/rollouts/" + "/".join(quote(each, safe="") for each in key)
+
+
+def state(rollout: Rollout | RolloutEvent, language: int = 0) -> str:
+    """Name a state."""
+    return _STATES[rollout.state][language]
+
+
+def new_name(rollout: Rollout, language: int = 0) -> str:
+    """Name the new version."""
+    return rollout.plan.to or _item_version(rollout.new_config, language)
+
+
+def old_name(rollout: Rollout, language: int = 0) -> str:
+    """Name the old version."""
+    if rollout.plan.config:
+        return _item_version(rollout.old_config, language)
+    unnamed = ("the old version", "旧版本")[language]
+    return ", ".join(each or unnamed for each in rollout.old_versions)
+
+
+def _item_version(number: int, language: int) -> str:
+    return f"{('version', '版本')[language]} {number}"
+
+
+def title(rollout: Rollout, language: int = 0) -> str:
+    """Say what is rolled out."""
+    new = f"{rollout.plan.config} {new_name(rollout, language)}".lstrip()
+    return (f"rollout {rollout.number} to {new}", f"第 {rollout.number} 次发布：{new}")[language]
+
+
+def steps(rollout: Rollout, language: int = 0) -> list[str]:
+    """Name each step."""
+    words = {"confirm": ("confirm", "确认")[language], ALL: ("all", "全量")[language]}
+    return [words.get(each) or f"{each:g}%" for each in rollout.plan.steps]
+
+
+def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
+    """Say why an event happened; empty if it followed the plan."""
+    text = _filled(_CAUSES[event.cause], rollout, language, event.detail)
+    if event.by and language:
+        return f"{text}（{event.by}）" if text else event.by
+    return f"{text} by {event.by}".lstrip() if event.by else text
+
+
+def event(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
+    """Say what happened, why, and on what counts."""
+    return _explained(state(happened, language), rollout, happened, language)
+
+
+def change(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
+    """Describe a move of the traffic for the list of changes."""
+    what = (f"{happened.percent:g}% of the traffic", f"{happened.percent:g}% 的流量")[language]
+    if happened.state != "shifting":
+        what = _OUTCOMES.get(happened.state, _STATES[happened.state])[language]
+    reason = _cause(rollout, happened.model_copy(update={"by": ""}), language)
+    return (", ", "，")[language].join(filter(None, (title(rollout, language), what, reason)))
+
+
+def warning(rollout: Rollout, found: RolloutWarning, language: int = 0) -> str:
+    """Word a warning."""
+    kind = "weights" if (found.kind, rollout.plan.by) == ("callers", "weights") else found.kind
+    return _filled(_WARNINGS[kind], rollout, language, found.detail)
+
+
+def waiting(rollout: Rollout, language: int = 0) -> str:
+    """Say what the rollout waits for, or what is left to do."""
+    if rollout.problem:
+        return rollout.problem
+    if rollout.is_on_hold:
+        return ("on hold, and still judged: promote it to go on", "已暂停，仍在评判：推进后继续")[
+            language
+        ]
+    texts = _WAITS[rollout.waits_for]
+    if rollout.waits_for == "time":
+        texts = _TIMES.get(rollout.state, _TIMES["retiring"])
+    elif rollout.state in _ENDS and not (
+        rollout.is_over and (rollout.is_tidy or rollout.plan.config)
+    ):
+        texts = _ENDS[rollout.state]
+    return _filled(texts, rollout, language, rollout.waits_detail).rstrip()
+
+
+def counts(rollout: Rollout, new: CallSummary, old: CallSummary, language: int = 0) -> str:
+    """Give the counts of both versions in one line."""
+    form = (
+        "{name}: {e.failed} of {e.calls} calls failed, p95 {e.p95_ms:g} ms",
+        "{name}：{e.calls} 次调用中 {e.failed} 次失败，p95 {e.p95_ms:g} ms",
+    )[language]
+    sides = (new_name(rollout, language), new), (old_name(rollout, language), old)
+    return ("; ", "；")[language].join(form.format(name=name, e=each) for name, each in sides)
+
+
+def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
+    """Say what so few calls could not have shown."""
+    name, share = new_name(rollout, language), f"{100 * new.failing_at_most:.2g}"
+    if new.failing_at_most > 0.9 and new.failed < new.calls / 2 + 1:
+        texts = (
+            f"too few calls have reached {name} to show anything",
+            f"{name} 的调用太少，说明不了问题",
+        )
+    elif new.failing_at_most > 0.9:
+        return ""
+    else:
+        texts = (
+            f"{new.calls} calls cannot rule out that {name} fails up to {share}% of its calls",
+            f"{new.calls} 次调用不能排除 {name} 的失败率高达 {share}%",
+        )
+    return texts[language]
+
+
+def outcome(rollout: Rollout, language: int = 0) -> str:
+    """Say how a decided rollout has ended, and why."""
+    verdict = rollout.verdict
+    assert verdict is not None, "only decided rollouts have an outcome"
+    return _explained(_OUTCOMES[verdict.state][language], rollout, verdict, language)
+
+
+def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: int) -> str:
+    parts = [_cause(rollout, happened, language)]
+    if happened.new and happened.old and happened.new.calls:
+        parts.append(counts(rollout, happened.new, happened.old, language))
+    why = (". ", "。")[language].join(filter(None, parts))
+    return f"{what}{(': ', '：')[language]}{why}" if why else what
+
+
+def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str) -> str:
+    plan = rollout.plan
+    return texts[language].format(
+        new=new_name(rollout, language),
+        old=old_name(rollout, language),
+        detail=detail,
+        running=rollout.running_new,
+        wanted=rollout.wanted_new,
+        calls=rollout.tally.new.calls - rollout.step_from_calls,
+        enough=plan.calls,
+        step=plan.step_s,
+        watch=plan.watch_s,
+        grace=plan.grace_s,
+    )

@@ -1,0 +1,258 @@
+"""Rollouts with real nodes, a collector, services and a caller.
+
+The rollouts of all tests run side by side, since each takes a minute or more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from alarm_receivers import receiving
+from clusters import Cluster, is_whole, until_status
+from forked import ForkedCommand, run_forked
+from processes import free_port
+from telemetry import CollectorProcess
+from waiting import wait_until
+
+from ssgovern.capabilities.rollouts.ledger import item_of
+from ssgovern.model import ServiceKey
+from ssgovern.model.topics import topic_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+
+PROGRAMS = str(Path(__file__).with_name("rolled_programs.py"))
+SERVICES = ("good", "failing", "slow", "tuned", "mistuned", "driven")
+QUICKLY = ("--step-time", "20s", "--calls", "20", "--watch", "10s", "--grace", "1s")
+WAIT_S = 400.0
+# A retry would hide a call that reached a stopped instance.
+RULES = """\
+{kind: call, service: '*', rules: [{retry: {attempts: 1}}]}
+---
+{kind: alarm, service: '*', rules: [{name: idle, when: {metric: rate, above: 9999}, tell: [ops]}]}
+"""
+
+
+class Shop:
+    """A cluster with a collector, the services and their caller."""
+
+    def __init__(self, stack: ExitStack, folder: Path) -> None:
+        self.folder, self._stack = folder, stack
+        self.cluster = Cluster(folder, 3)
+        self._ports = [free_port() for _ in self.cluster.nodes]
+        for port, node in zip(self._ports, self.cluster.nodes.values(), strict=True):
+            node.arguments = (*node.arguments, "--http-port", str(port))
+        self._env = {**os.environ, "SS_GOVERN_SERVER": ",".join(self.cluster.addresses)}
+        self._env["SS_GOVERN_TIMEOUT"] = "60"
+        del self._env["SS_GOVERN_REPORT"]
+        self.script = shlex.join([sys.executable, PROGRAMS, "scale", str(folder)])
+        self.http = stack.enter_context(httpx.Client(trust_env=False, timeout=60))
+        self.receiver = stack.enter_context(receiving())
+        self.waiting: dict[str, ForkedCommand] = {}
+        stack.callback(self.cluster.kill)
+        stack.callback(self._stop_services)
+        self.cluster.start()
+
+        receivers = folder / "receivers.toml"
+        receivers.write_text(f'[ops]\ntype = "webhook"\nurl = "http://{self.receiver.address}/"\n')
+        options = "--receivers-file", str(receivers)
+        log = folder / "collector.log"
+        collector = CollectorProcess(folder / "t", self._env["SS_GOVERN_SERVER"], *options, log=log)
+        collector.start()
+        stack.callback(collector.kill)
+        self.run("rules", "apply", "-", typed=RULES)
+        for service in SERVICES:
+            if service.endswith("tuned"):
+                (file := folder / f"{service}.json").write_text('{"mode": "well"}')
+                self.run("config", "publish", str(file))
+            self.scale(service, "v1", 2 if "tuned" in service else 1)
+        until(lambda: sum(len(self.instances(each)) for each in SERVICES) == 8)
+        command = [sys.executable, PROGRAMS, "call", str(folder), *SERVICES]
+        pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self.caller = stack.enter_context(subprocess.Popen(command, env=self._env, **pipes))
+        stack.callback(self.caller.kill)
+        until(lambda: len(self.get("telemetry/services").get("services", ())) >= 6)
+
+    def _stop_services(self) -> None:
+        for each in self.folder.glob("*.pid"):
+            with suppress(ProcessLookupError):
+                os.kill(int(each.suffixes[-2][1:]), signal.SIGKILL)
+
+    def scale(self, service: str, version: str, instances: int) -> None:
+        wanted = {"SERVICE": service, "VERSION": version, "INSTANCES": str(instances)}
+        env = self._env | {f"ROLLOUT_{name}": each for name, each in wanted.items()}
+        subprocess.run(shlex.split(self.script), env=env, check=True)
+
+    def run(self, *arguments: str, typed: str = "") -> str:
+        done = run_forked(*arguments, typed=typed, env=self._env)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def start(self, service: str, *arguments: str) -> None:
+        """Start a rollout, and leave its command waiting."""
+        number = self.rollout(service).get("number")
+        with (self.folder / f"{service}.log").open("w") as log:
+            command = ("rollout", "start", service, *QUICKLY, *arguments)
+            started = ForkedCommand(command, stdout=log, stderr=log, env=self._env)
+        self._stack.callback(started.kill)
+        self.waiting[service] = started
+        until(lambda: self.rollout(service).get("number", number) != number or started.poll())
+
+    def ended(self, service: str) -> tuple[int, str]:
+        return self.waiting[service].wait(WAIT_S), (self.folder / f"{service}.log").read_text()
+
+    def get(self, path: str) -> Any:
+        """Ask any node that answers."""
+        for port in self._ports:
+            with suppress(httpx.TransportError):
+                response = self.http.get(f"http://127.0.0.1:{port}/api/v1/{path}")
+                if response.is_success:
+                    return response.json()
+        return {}
+
+    def rollout(self, service: str) -> Any:
+        return self.get(f"namespaces/default/services/default/{service}/rollout")
+
+    def instances(self, service: str) -> Any:
+        found = self.get(f"namespaces/default/services/default/{service}")
+        return found.get("instances", [])
+
+    def causes(self, service: str) -> list[str]:
+        return [each["cause"] for each in self.rollout(service)["events"] if each["cause"]]
+
+    def told(self) -> bytes:
+        return b"".join(each.body for each in self.receiver.posts)
+
+    def kill_driver(self, service: str) -> None:
+        """Kill the node that leads the shard of a service's rollout, and bring it back."""
+        item = item_of(ServiceKey("default", "default", service))
+        topic = topic_of("config", ServiceKey("ssg-system", "default", item))
+
+        async def kill() -> None:
+            async with self.cluster.connect() as registry:
+                await registry.wait_connected()
+                node = self.cluster.nodes[registry._session.primary_of(topic)]
+                node.kill()
+                await until_status(registry, lambda e: sum(n.live for n in e.nodes) == 2, WAIT_S)
+                node.start()
+                await until_status(registry, is_whole(3), WAIT_S)
+
+        asyncio.run(kill())
+
+
+def until(condition: Callable[[], object]) -> None:
+    def slowly() -> bool:
+        time.sleep(0.15)
+        return bool(condition())
+
+    wait_until(slowly, seconds=WAIT_S)
+
+
+@pytest.fixture(autouse=True)
+def _no_thread_left() -> None:
+    """Disable the per-test check: the receiver's thread lives as long as the module."""
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    with ExitStack() as stack:
+        shop = Shop(stack, tmp_path_factory.mktemp("rollouts"))
+        for service, how in (("failing", "fails"), ("slow", "slow")):
+            (shop.folder / f"{service}.v2").write_text(how)
+        for service in ("good", "failing", "slow"):
+            shop.start(service, "--to", "v2", "--steps", "50%", "--exec", shop.script)
+        for service, how in (("tuned", "better"), ("mistuned", "fails")):
+            (file := shop.folder / f"{service}.json").write_text(json.dumps({"mode": how}))
+            shop.start(
+                service, "--config", file.name, "--file", str(file), "--steps", "50%", "--wait"
+            )
+        yield shop
+
+
+def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Shop) -> None:
+    """The first try fails and the second passes; a second rollout is aborted."""
+
+    def kill_driver_in(state: str) -> None:
+        until(lambda: state in [each["state"] for each in shop.rollout("driven").get("events", ())])
+        shop.kill_driver("driven")
+
+    def steer(command: str) -> None:
+        shop.run("rollout", command, "driven")
+
+    shop.start("driven", "--to", "v2", "--steps", "50%,confirm", "--grace", "5s")
+    kill_driver_in("starting")
+    kill_driver_in("preparing")
+    steer("hold")
+    shop.scale("driven", "v2", 1)
+    steer("promote")
+    kill_driver_in("shifting")
+    steer("hold")
+    kill_driver_in("judging")
+    (shop.folder / "driven.v2").write_text("fails")
+    kill_driver_in("withdrawn")
+    assert [each["enabled"] for each in shop.instances("driven")].count(False) == 1
+    (shop.folder / "driven.v2").unlink()
+    steer("promote")
+    kill_driver_in("held")
+    steer("promote")
+    kill_driver_in("watching")
+    kill_driver_in("retiring")
+    assert "promoted" in shop.run("rollout", "status", "driven", "--exec", shop.script)
+
+    shop.start("driven", "--to", "v3")
+    steer("abort")
+    kill_driver_in("reverting")
+    until(lambda: shop.rollout("driven").get("is_tidy"))
+    history = shop.run("rollout", "history", "driven")
+    assert history.index("rolled back: aborted") < history.index("rollout 1 to v2")
+
+
+def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
+    """The script kills the old instance as soon as it may, and the rollout then leaves nothing."""
+    code, said = shop.ended("good")
+    assert code == 0, said
+    assert "rollout 1 to v2: promoted" in said
+    assert "cannot rule out that v2 fails up to" in said
+    until(lambda: shop.rollout("good").get("is_tidy"))
+    assert [(e["version"], e["enabled"]) for e in shop.instances("good")] == [("v2", True)]
+    assert "good" not in shop.run("rules", "list")
+    output, _ = shop.caller.communicate(timeout=WAIT_S)
+    outcomes = json.loads(output)
+    assert [{*outcomes[each]} for each in ("good", "tuned", "slow")] == [{"200"}] * 3
+    assert {*outcomes["failing"]} == {*outcomes["driven"]} == {"200", "500"}
+
+
+@pytest.mark.parametrize(("service", "reason"), [("failing", "fails more"), ("slow", "is slower")])
+def test_a_bad_version_is_rolled_back(shop: Shop, service: str, reason: str) -> None:
+    code, said = shop.ended(service)
+    assert code == 1
+    assert f"rolled back: v2 {reason}" in said
+    assert shop.causes(service) == [service, service]
+    assert not [*shop.folder.glob(f"{service}.v2.*.pid")]
+    assert f"v2 {reason}" in shop.run("changes", service)
+    until(lambda: f"{service}: rollout 1 to v2, rolled back".encode() in shop.told())
+
+
+@pytest.mark.parametrize(
+    ("service", "code", "mode"), [("tuned", 0, "better"), ("mistuned", 1, "well")]
+)
+def test_configuration_is_judged_on_the_instances_that_try_it(
+    shop: Shop, service: str, code: int, mode: str
+) -> None:
+    """Both instances have one host and one client name, so only their ports tell them apart."""
+    ended, said = shop.ended(service)
+    assert ended == code, said
+    assert json.loads(shop.run("config", "get", f"{service}.json")) == {"mode": mode}
+    assert shop.causes(service).count("failing") == 2 * code

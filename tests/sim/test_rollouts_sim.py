@@ -1,0 +1,299 @@
+"""Rollouts on production nodes, with a governed caller; their driver is killed in every state.
+
+The caller's own counts stand in for a collector. A pipeline starts and stops instances when the
+rollout asks for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Iterator
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import ssgovern
+from ssgovern.capabilities.rollouts import limits, service
+from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+from ssgovern.capabilities.rollouts.judge import Calls, Interval
+from ssgovern.capabilities.rollouts.ledger import item_of
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.capabilities.rules.sdk.governor import Governor
+from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
+from ssgovern.model import ServiceKey, shard_of
+from ssgovern.model.topics import topic_of
+from ssgovern.node.config.load import load_config
+from ssgovern.node.node import Node
+from ssgovern.sim.cluster.few_shards import few_shards
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
+
+pytestmark = pytest.mark.slow
+
+ORDERS = ServiceKey("default", "default", "orders")
+LEDGER = topic_of("config", ServiceKey("ssg-system", "default", item_of(ORDERS)))
+PLAN = {
+    "to": "v2",
+    "steps": [50, "confirm"],
+    "step_s": 20,
+    "calls": 20,
+    "watch_s": 10,
+    "grace_s": 3,
+}
+TARGET: Any = SimpleNamespace(namespace="default", group_name="default", timeout_s=20.0)
+
+
+class Story:
+    """The nodes, the pipeline and the caller."""
+
+    def __init__(self, world: World, nodes: int) -> None:
+        self.world = world
+        self.rollout: Rollout | None = None
+        self.commands: list[tuple[str, dict[str, Any]]] = []
+        self.is_bad = self.is_blind = False
+        self.counts: Counter[tuple[int, str, bool]] = Counter()
+        self.running: dict[str, Any] = {}
+        self.calls: Counter[str] = Counter()
+        """By version; `stopped` for those that reached a stopped instance."""
+        self.told: set[str] = set()
+        self.left_behind: list[str] | None = None
+        self._live: dict[int, Node] = {}
+        self._seeds = ",".join(f"n{n}:7420" for n in range(1, nodes + 1))
+        self.nodes = {
+            n: world.process(f"n{n}", partial(self._node, n)) for n in range(1, nodes + 1)
+        }
+        self.caller = world.process("web", self._caller)
+
+    # --- in place of telemetry -------------------------------------------------------------
+
+    def observer(self, *_: object) -> Any:
+        return SimpleNamespace(counts=self._counts, tell=self._tell)
+
+    async def _counts(self, _rollout: Rollout, since_ms: int, until_ms: int) -> list[Interval]:
+        if self.is_blind:
+            raise UnavailableError("no collector")
+
+        def of(start_ms: int, version: str) -> Calls:
+            good, failed = (self.counts[start_ms, version, each] for each in (False, True))
+            return Calls(good + failed, failed, {20.0: good + failed})
+
+        return [Interval(e, of(e, "v2"), of(e, "v1")) for e in range(since_ms, until_ms, 10_000)]
+
+    async def _tell(self, rollout: Rollout) -> None:
+        self.told.add(rollout.verdict.state if rollout.verdict else "")
+
+    # --- processes -------------------------------------------------------------------------
+
+    async def _node(self, number: int, runtime: SimRuntime) -> None:
+        flags = {
+            "data_dir": "data",
+            "listen.host": "0.0.0.0",
+            "listen.insecure": True,
+            "http.port": "0",
+            "storage.segment_bytes": str(1 << 20),
+        }
+        if len(self.nodes) > 1:
+            flags |= {
+                "cluster.candidates": "1@n1:7420,2@n2:7420,3@n3:7420",
+                "cluster.secret": "KqWm3-zR8vLp0-Xc7Tn2-Hd5Yb9",
+                "node.id": str(number),
+                "node.name": f"n{number}",
+            }
+        node = self._live[number] = Node(load_config(None, {}, flags), runtime)
+        await node.run()
+
+    async def _pipeline(self, runtime: SimRuntime) -> None:
+        async with ssgovern.connect(self._seeds, runtime=runtime, timeout=60.0) as registry:
+            client = RolloutClient(registry, TARGET, "orders")
+            await self._scale(registry, "v1", 1)
+            while True:
+                await asyncio.sleep(0.25)
+                if self.commands:
+                    # The answer may be lost with the node.
+                    with contextlib.suppress(UnavailableError, OutcomeUnknownError):
+                        await client.ask(*self.commands.pop())
+                with contextlib.suppress(SsGovernError):
+                    self.rollout = found = await client.rollout("newest")
+                    await self._scale(registry, "v2", found.wanted_new)
+                    await self._scale(registry, "v1", found.wanted_old)
+                    if found.is_tidy:
+                        items = await registry.configuration.items()
+                        off = [e.id for e in await registry.get("orders") if not e.available]
+                        self.left_behind = [*(each.name for each in items), *off]
+
+    async def _scale(self, registry: ssgovern.Registry, version: str, wanted: int) -> None:
+        if wanted and version not in self.running:
+            self.running[version] = None
+            host = f"127.0.0.{version[1]}"
+            self.running[version] = await registry.register(
+                "orders", host=host, port=80, version=version
+            )
+        elif not wanted and version in self.running:
+            # The process ends at once, and its registration only later.
+            registration = self.running.pop(version)
+            await asyncio.sleep(1.0)
+            await registration.deregister()
+
+    async def _watcher(self, runtime: SimRuntime) -> None:
+        async with ssgovern.connect(self._seeds, runtime=runtime, timeout=60.0) as registry:
+            while True:
+                await asyncio.sleep(0.1)
+                with contextlib.suppress(SsGovernError):
+                    self.seen = await RolloutClient(registry, TARGET, "orders").rollout("newest")
+
+    async def _caller(self, runtime: SimRuntime) -> None:
+        async with ssgovern.connect(self._seeds, runtime=runtime, timeout=60.0) as registry:
+            governor = Governor(registry)
+            await governor.find("orders")
+            while True:
+                await asyncio.sleep(0.5)
+                for _ in range(5):
+                    target = governor.target("orders")
+                    assert target is not None
+                    call = target.begin(PlainRequest())
+                    assert call.refusal is None
+                    version = call.upstream.instance.version
+                    self.calls[version if version in self.running else "stopped"] += 1
+                    failed = self.is_bad and version == "v2"
+                    self.counts[runtime.wall_ms() // 10_000 * 10_000, version, failed] += 1
+                    call.end()
+
+    # --- the test's hands ------------------------------------------------------------------
+
+    def begin(self, **plan: Any) -> None:
+        self.seen: Rollout | None = None
+        for process in (*self.nodes.values(), self.world.process("ci", self._pipeline)):
+            process.start()
+        self.until(lambda: self.running.get("v1"))
+        self.caller.start()
+        self.world.process("watcher", self._watcher).start()
+        self.until(lambda: self.calls)
+        self.commands.append(("start", PLAN | plan))
+
+    def until(self, condition: Any, seconds: float = 120.0) -> None:
+        assert self.world.run_until(lambda: bool(condition()), self.world.now + seconds), (
+            self.seen,
+            self.world.errors,
+        )
+
+    def reach(self, state: str, seconds: float = 120.0) -> Rollout:
+        self.until(lambda: self.seen and self.seen.state == state, seconds)
+        assert self.seen is not None
+        return self.seen
+
+    def wait(self, seconds: float) -> None:
+        self.world.run(self.world.now + seconds)
+
+    def driver(self) -> Any:
+        """Return the process of the node that leads the ledger's shard."""
+        for number, node in self._live.items():
+            with contextlib.suppress(SsGovernError, AttributeError):
+                node.server.services["rollouts"].registry.placement.check_write(shard_of(*LEDGER))
+                if self.nodes[number].alive:
+                    return self.nodes[number]
+        return None
+
+    def strike_driver_in(self, state: str, fault: str) -> None:
+        self.reach(state)
+        self.until(self.driver)
+        process = self.driver()
+        if fault == "pause":
+            process.pause()
+            self.world.after(9.0, process.resume)
+        else:
+            process.kill(power=fault == "power")
+            self.world.after(6.0, process.start)
+
+    def calls_in(self, seconds: float) -> set[str]:
+        before = self.calls.copy()
+        self.wait(seconds)
+        return set(self.calls - before)
+
+    def assert_ends_tidy(self, verdict: str) -> None:
+        self.until(lambda: self.left_behind is not None and self.told)
+        assert (self.left_behind, self.told) == ([], {verdict})
+        assert "stopped" not in self.calls
+        assert self.world.errors == []
+
+
+@contextlib.contextmanager
+def story_of(monkeypatch: pytest.MonkeyPatch, seed: int, nodes: int) -> Iterator[Story]:
+    with few_shards(8), World(seed) as world:
+        story = Story(world, nodes)
+        monkeypatch.setattr(service, "TelemetryObserver", story.observer)
+        yield story
+
+
+@pytest.mark.parametrize("fault", ["power", "pause"])
+def test_another_node_goes_on_in_every_state(monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    """A version that recovers is promoted, and no call reaches an instance that was stopped."""
+    with story_of(monkeypatch, 1, 3) as story:
+        story.begin()
+        for state in ("starting", "preparing", "shifting", "judging"):
+            story.strike_driver_in(state, fault)
+        story.is_bad = True
+        story.strike_driver_in("withdrawn", fault)
+        story.is_bad = False
+        story.strike_driver_in("held", fault)
+        story.wait(15.0)
+        assert story.calls_in(5.0) == {"v1", "v2"}
+        story.commands.append(("command", {"command": "promote"}))
+        for state in ("watching", "retiring"):
+            story.strike_driver_in(state, fault)
+        story.assert_ends_tidy("retiring")
+        assert story.calls_in(2.0) == {"v2"}
+
+
+def test_a_rollback_survives_its_driver(monkeypatch: pytest.MonkeyPatch) -> None:
+    with story_of(monkeypatch, 2, 3) as story:
+        story.is_bad = True
+        story.begin()
+        story.strike_driver_in("reverting", "kill")
+        story.assert_ends_tidy("reverting")
+        assert [each.cause for each in story.reach("rolled-back").events if each.cause] == [
+            "failing",
+            "failing",
+        ]
+        assert story.calls_in(2.0) == {"v1"}
+
+
+@pytest.mark.parametrize("lost", ["nodes", "collector"])
+def test_traffic_returns_by_itself_if_nobody_judges(
+    monkeypatch: pytest.MonkeyPatch, lost: str
+) -> None:
+    """That is no strike: the step is tried again once it can be judged."""
+    with story_of(monkeypatch, 3, 1) as story:
+        story.begin(calls=10_000)
+        story.reach("judging")
+        story.is_blind = True
+        if lost == "nodes":
+            story.nodes[1].kill()
+        assert story.calls_in(limits.ROLLOUT_LEASE_MS / 1000 + 2) == {"v1", "v2"}
+        assert story.calls_in(10.0) == {"v1"}
+        story.is_blind = False
+        if lost == "nodes":
+            story.nodes[1].start()
+        story.reach("withdrawn")
+        assert story.reach("judging").strikes == 0
+        assert story.calls_in(5.0) == {"v1", "v2"}
+        assert story.world.errors == []
+
+
+def test_no_instance_stops_before_a_slow_caller_has_left_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A caller that is cut off for less than its session's life still counts."""
+    with story_of(monkeypatch, 4, 1) as story:
+        story.begin(grace_s=0)
+        story.reach("judging")
+        story.world.network.isolate("web")
+        story.commands.append(("command", {"command": "abort"}))
+        story.wait(3.5)
+        assert story.reach("reverting").wanted_new == 1
+        story.world.network.heal()
+        story.assert_ends_tidy("reverting")

@@ -1,0 +1,252 @@
+"""The transitions of a rollout, and the rule, marks and trial that its states call for."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ssgovern import Instance
+from ssgovern.capabilities.rollouts import machine, steering, wording
+from ssgovern.capabilities.rollouts.judge import Calls, Interval
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.spelling import read_steps
+from ssgovern.capabilities.rollouts.starting import completed
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
+from ssgovern.capabilities.rules.language.model import RouteRule
+from ssgovern.errors import InvalidArgumentError, RevisionConflictError
+
+WELL, FAILING = Calls(500, 0, {20.0: 500}), Calls(500, 400, {20.0: 500})
+
+
+class Run:
+    """A rollout with two old instances, and a clock."""
+
+    def __init__(self, **plan: Any) -> None:
+        self.now_ms = 1_000_000
+        self.rollout = Rollout(
+            **dict.fromkeys(("namespace", "group", "service"), "orders"),
+            number=1,
+            plan=completed(RolloutPlan(**({} if "config" in plan else {"to": "v2"}) | plan)),
+            started_ms=self.now_ms,
+            since_ms=self.now_ms,
+            old_versions=["v1"],
+            old_instances=2,
+            state="proposed",
+        )
+        self._calls: list[Interval] = []
+        machine.begin(self.rollout, self.now_ms, "ann")
+
+    def wait(self, seconds: int, new: Calls = WELL, old: Calls = WELL, **seen: Any) -> Any:
+        """Let time pass with these calls for each version that has traffic."""
+        rollout = self.rollout
+        for _ in range(seconds // 10):
+            sides = new if rollout.percent else Calls(), old if rollout.percent < 100 else Calls()
+            self._calls.append(Interval(self.now_ms, *sides))
+            self.now_ms += 10_000
+            fields = {"new": 2, "old": 2, "behind": None, "counts": self._calls} | seen
+            machine.advance(rollout, machine.Seen(self.now_ms, **fields))
+            assert all(wording.waiting(rollout, each) is not None for each in (0, 1))
+        return rollout.state, rollout.percent
+
+    def obey(self, command: Any) -> None:
+        machine.obey(self.rollout, command, "bob", self.now_ms)
+
+    def causes(self) -> list[str]:
+        return [each.cause for each in self.rollout.events if each.cause]
+
+
+def test_a_good_version_passes_every_step_and_the_old_one_keeps_its_size() -> None:
+    run = Run()
+    assert run.wait(1_000) == ("watching", 100)
+    assert (run.rollout.wanted_new, run.rollout.wanted_old) == (2, 2)
+    assert run.wait(400, behind=("callers", "web")) == ("retiring", 100)
+    assert run.wait(80) == ("retiring", 100)
+    assert run.rollout.wanted_old == 2
+    assert run.wait(30) == ("done", 100)
+    assert run.rollout.wanted_old == 0
+    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 25, 50, 100]
+
+
+def test_an_outage_of_both_versions_blames_neither() -> None:
+    run = Run()
+    assert run.wait(400, FAILING, FAILING) == ("judging", 50)
+    assert run.causes() == []
+
+
+def test_an_outage_with_all_traffic_returns_to_a_comparison() -> None:
+    run = Run()
+    assert run.wait(600) == ("watching", 100)
+    assert run.wait(120, FAILING, FAILING) == ("judging", 50)
+    assert run.wait(1_000, FAILING, FAILING) == ("done", 100)
+    assert run.causes() == ["failing"]
+
+
+@pytest.mark.parametrize("calls", [(Calls(), Calls()), (Calls(), WELL), (WELL, Calls())])
+def test_missing_calls_hold_a_step(calls: tuple[Calls, Calls]) -> None:
+    run = Run()
+    assert run.wait(3_000, *calls) == ("judging", 5)
+    assert run.rollout.waits_for == "calls"
+
+
+def test_quiet_steps_widen_but_the_last_waits_for_its_calls() -> None:
+    run, few = Run(), Calls(1, 0, {20.0: 1})
+    assert run.wait(2_000, few, few) == ("judging", 50)
+    assert "cannot rule out" in wording.caveat(run.rollout, run.rollout.tally.new.summary())
+
+
+@pytest.mark.parametrize("how", ["confirm", "hold", "unacknowledged"])
+def test_the_judge_runs_while_a_step_waits(how: str) -> None:
+    run = Run(steps=[5, "confirm"] if how == "confirm" else [5, 50])
+    run.wait(20)
+    if how == "hold":
+        run.obey("hold")
+    seen = {"behind": ("callers", "web")} if how == "unacknowledged" else {}
+    assert run.wait(600, **seen)[1] == 5
+    assert run.wait(10, FAILING, **seen) == ("withdrawn", 0)
+
+
+def test_lost_instances_are_a_strike_unless_the_old_version_lost_some_too() -> None:
+    run = Run()
+    run.wait(40)
+    seen = machine.Seen(run.now_ms, new=0, old=1)
+    machine.advance(run.rollout, seen)
+    assert run.causes() == []
+    machine.advance(run.rollout, seen._replace(old=2))
+    for seconds in (60, 660):
+        machine.advance(run.rollout, seen._replace(now_ms=run.now_ms + 1000 * seconds))
+    assert run.causes() == ["instances-lost", "not-ready"]
+
+
+def test_blue_green_waits_for_all_instances_and_a_person() -> None:
+    run = Run(steps=["confirm"])
+    assert run.wait(3_000) == ("held", 0)
+    assert run.rollout.wanted_new == 2
+    run.obey("promote")
+    assert run.wait(200, FAILING)[1] == 0
+    assert run.causes() == ["promoted", "failing", "failing"]
+
+
+def test_a_verdict_is_final() -> None:
+    run = Run()
+    run.obey("promote-all")
+    assert run.wait(40, blind="no collector", counts=None) == ("retiring", 100)
+    with pytest.raises(RevisionConflictError, match="roll out the old version"):
+        run.obey("abort")
+
+
+# --- steering ------------------------------------------------------------------------------
+
+
+def instance(number: int, version: str, host: str = "a") -> Instance:
+    return Instance(f"{host}:{number}", host, number, version=version)
+
+
+def marked(rollout: Rollout, instances: list[Instance]) -> dict[str, tuple[bool, float]]:
+    """Apply the marks in place until nothing changes; return each instance's switch and weight."""
+    while marks := steering.plan_marks(rollout, instances):
+        for before, enabled, weight in marks:
+            index = [each.id for each in instances].index(before.id)
+            change = {"weight": weight} if enabled is None else {"enabled": enabled}
+            instances[index] = replace(instances[index], **change)
+    return {each.id: (each.enabled, each.weight) for each in instances}
+
+
+@pytest.mark.parametrize(
+    "version", ["1.10", "*", "!v1", "~x", "1..5", "v2*", 'a": [b', "版本 二", "no"]
+)
+@pytest.mark.parametrize("old", ["v1", ""])
+def test_a_version_stays_text_in_the_rule(version: str, old: str) -> None:
+    run = Run(to=version)
+    run.rollout.old_versions = [old]
+    candidates = [instance(n, each) for n, each in enumerate((old, version))]
+
+    def selected(labels: Any) -> list[str]:
+        return [each.version for each in candidates if compile_labels(labels)(labels_of(each))]
+
+    def rules() -> list[Any]:
+        found = check_text(steering.route_text(run.rollout)).document.rules
+        assert all(isinstance(each, RouteRule) for each in found)
+        return [*found]
+
+    run.wait(40)
+    split, fallback = rules()
+    assert [(selected(e.to), e.weight) for e in split.split] == [([old], 95), ([version], 5)]
+    assert (split.until_s, selected(fallback.to)) == (run.rollout.until_ms // 1000, [old])
+    for state, winner in (("reverting", old), ("retiring", version)):
+        run.rollout.state = state
+        assert selected(rules()[0].to) == [winner]
+
+
+def test_weights_follow_the_steps_and_marks_are_taken_back() -> None:
+    """An instance that an operator has disabled stays so."""
+    run = Run(by="weights", steps=[20])
+    by_operator = replace(instance(4, "v2"), enabled=False)
+    instances = [instance(1, "v1"), instance(2, "v1"), instance(3, "v2"), by_operator]
+    assert marked(run.rollout, instances)["a:3"] == (True, 0)
+    run.wait(40)
+    assert marked(run.rollout, instances)["a:3"] == (True, 50)
+    run.wait(10, FAILING)
+    assert marked(run.rollout, instances)["a:3"] == (False, 0)
+    run.wait(100)
+    assert marked(run.rollout, instances)["a:3"] == (True, 50)
+    assert run.wait(200) == ("watching", 100)
+    run.obey("promote")
+    assert [*marked(run.rollout, instances).values()] == [
+        *[(False, 100)] * 2,
+        (True, 100),
+        (False, 100),
+    ]
+    instances[0] = replace(instances[0], version="v3")
+    assert marked(run.rollout, instances)["a:1"] == (True, 100)
+
+
+def test_the_only_healthy_version_is_never_disabled() -> None:
+    run = Run()
+    run.obey("abort")
+    instances = [instance(1, "v1"), instance(2, "v2")]
+    assert marked(run.rollout, instances)["a:2"] == (False, 100)
+    instances[0] = replace(instances[0], healthy=False)
+    assert marked(run.rollout, instances)["a:2"] == (True, 100)
+
+
+def test_a_cohort_has_whole_hosts_and_others_in_the_second_try() -> None:
+    run = Run(config="orders.yaml")
+    rollout, instances = run.rollout, [instance(n, "v1", host) for host in "abc" for n in (1, 2)]
+    rollout.old_instances, rollout.state = 6, "shifting"
+    for strikes, percent, hosts in ((0, 5, "aa"), (0, 99, "aabb"), (1, 0, ""), (1, 5, "cc")):
+        rollout.strikes, rollout.percent = strikes, percent
+        steering.choose_cohort(rollout, instances)
+        assert "".join(each[0] for each in rollout.cohort) == hosts
+
+
+@pytest.mark.parametrize("text", ["5%,confirm,50%", "5 %, Confirm, 50 %,", "５％，confirm、50％"])
+def test_steps_are_read_in_any_usual_spelling(text: str) -> None:
+    assert read_steps(text) == [5, "confirm", 50]
+
+
+@pytest.mark.parametrize("text", ["5,25", "0%", "101%", "50%,5%", "all,confirm", "2,5%", ""])
+def test_doubtful_steps_are_refused(text: str) -> None:
+    with pytest.raises(InvalidArgumentError):
+        completed(RolloutPlan.model_validate({"to": "v2", "steps": read_steps(text)}))
+
+
+@pytest.mark.slow
+def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
+    command = [sys.executable, "-m", "benchmarks.rollout_judge", "--json", "--jobs", "1"]
+    done = subprocess.run(
+        [*command, "--rates", "10", "--runs", "100"],
+        cwd=Path(__file__).parents[4],
+        capture_output=True,
+        check=True,
+    )
+    found = {each["setting"]: each["ours"] for each in map(json.loads, done.stdout.splitlines())}
+    assert [each["rolled_back"] for each in found.values()][:5] == [0] * 5
+    assert found["fails 5 %"]["rolled_back"] >= 0.99
+    assert found["fails every call"]["p95_s"] <= 45
