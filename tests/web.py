@@ -22,6 +22,7 @@ from ssgovern.capabilities.configuration.native import add_changes, published, s
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.validation import validate
+from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.retries import RetrySchedule
@@ -34,6 +35,7 @@ from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, chec
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import validation
 from ssgovern.service.access import Access
+from ssgovern.service.audit import Audit
 from ssgovern.service.health import TargetPolicy
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -306,7 +308,7 @@ class FarNodes:
         self.news_of.append(RemoteChanges(_Untold(), target, reach))
         return self.news_of[-1]
 
-    async def audit(self, who: str, after: str, limit: int) -> AuditPage:
+    async def audit(self, who: str, after: str, limit: int, before_ms: int = 0) -> AuditPage:
         self.audit_asked = who, after, limit
         return self.audited
 
@@ -440,6 +442,9 @@ class Site:
         self.telemetry = NearCollector(self.rig.registry)
         self.telemetry.runtime = self.runtime
         self.telemetry.access = Access(self.runtime.wall_ms, required=False)
+        self.rollouts = RolloutService(self.rig.registry)
+        audit = Audit(self.runtime.wall_ms)
+        self.rollouts.attach(self.cluster_client, self.services, self.runtime, audit)
         self.front = HttpApp(self, hosts=("site.example",))
         self._session, _, _ = self.rig.hello("app", Wire("app"))
 
@@ -481,7 +486,11 @@ class Site:
 
     @property
     def services(self) -> Mapping[str, Any]:
-        return {"config": self.rig.configuration, "telemetry": self.telemetry}
+        return {
+            "config": self.rig.configuration,
+            "telemetry": self.telemetry,
+            "rollouts": self.rollouts,
+        }
 
     def not_ready(self) -> str:
         return self.why_not

@@ -50,14 +50,11 @@ def registry(site: Site) -> Iterator[ssgovern.blocking.Registry]:
         yield registry
 
 
-def test_overview_is_live(
-    registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
-) -> None:
+def test_overview_is_live(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
     """The overview shows the cluster's state and updates without a reload."""
     page = open_page("/")
     expect(page.locator("#health")).to_contain_text("All is well")
-    expect(page.locator("#nodes tr")).to_have_count(3)
-    expect(page.locator("#nodes")).to_contain_text("controller")
+    expect(page.locator("#cards")).to_contain_text("3 / 3")
     page.evaluate("window.notReloaded = true")
     registration = registry.register("arrives-later", port=9000)
     expect(page.locator("#recent")).to_contain_text("arrives-later")
@@ -67,8 +64,7 @@ def test_overview_is_live(
     registry.update("payments", "payments-0", enabled=True, any_owner=True)
     expect(page.locator("#attention")).not_to_contain_text("payments")
     assert page.evaluate("window.notReloaded")
-    expect(page.locator("#chart-changes path.line")).to_have_count(1)
-    shot(page, "overview")
+    expect(page.locator("#tm-recent")).to_contain_text("payments-0 enabled")
 
 
 def test_charts_have_history_on_the_first_visit(
@@ -77,7 +73,7 @@ def test_charts_have_history_on_the_first_visit(
     """Charts show recent history the first time a node's console is opened."""
     served_ms = registry.status().uptime_ms
     wait_until(lambda: registry.status().uptime_ms > served_ms + 3 * limits.CHART_PERIOD_MS)
-    page = open_page("/", 2)
+    page = open_page("/cluster", 2)
     began_ms = page.evaluate("performance.timeOrigin")
     drawn = page.locator("#chart-changes")
     expect(drawn.locator("path.line")).to_have_count(1)
@@ -329,7 +325,7 @@ def test_a_killed_node_is_seen(
     page = open_page("/")
     site.cluster.nodes[3].kill()
     expect(page.locator("#health")).to_contain_text(re.compile("n3"))
-    expect(page.locator("#nodes")).to_contain_text("down")
+    expect(page.locator("#cards")).to_contain_text("2 / 3")
 
 
 def test_a_node_stays_after_all_and_another_leaves(

@@ -121,7 +121,7 @@ def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, s
     page.locator("#tm-slowest a").first.click()
     expect(page.locator("h1")).to_have_text("payments")
     timeout = page.get_by_role("link", name="Set a time-out")
-    expect(timeout).to_have_attribute("href", "/rules/default/default/payments?kind=call")
+    expect(timeout).to_have_attribute("href", "/rules/default/default/payments/edit?kind=call")
     page.get_by_role("link", name="Slow traces").first.click()
     page.get_by_role("link", name="POST /charge").click()
     expect(page.locator("a.tm-span")).to_have_count(7)
@@ -132,6 +132,27 @@ def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, s
     is_legible(page)
     page.locator("#tm-span").get_by_role("link", name="host-2").click()
     expect(page.locator("#tm-chart-processor")).to_contain_text("of 2 cores")
+
+
+def test_the_first_page_names_trouble_and_undoes_a_change(page: Page, observed: Observed) -> None:
+    """Without any alarm rule, it names the failing and the slow service; Undo restores an item."""
+    items = observed.registry.configuration
+    for content in ("pool: 9", "pool: 0"):
+        items.publish("@stock/db.yaml", content)
+    observed.send(shop(now_ms(), minutes=1, namespace="unregistered"))
+    page.goto("/")
+    expect(page.locator("#health.bad")).to_contain_text(re.compile("Failing: .*stock.*Slow: .*pay"))
+    expect(page.locator("#tm-troubles")).to_contain_text("unregistered")
+    is_legible(page)
+    page.locator(".change", has_text="db.yaml #2").get_by_role("button", name="Undo").click()
+    page.locator("#ask").get_by_role("button", name="Undo").click()
+    expect(page.locator("#tm-recent")).to_contain_text("db.yaml #3 restores #1")
+    assert items.get("@stock/db.yaml").text == "pool: 9"
+    page.goto("/audit")
+    expect(page.locator("#audit del").first).to_contain_text("pool: 0")
+    page.get_by_label("Up to").fill("2024-05-06T03:00")
+    page.get_by_role("button", name="Show").click()
+    expect(page.locator("#audit tr")).to_have_count(0)
 
 
 def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:

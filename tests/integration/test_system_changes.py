@@ -84,6 +84,7 @@ def test_each_kind_is_listed_and_its_command_undoes_it(changing: Changing) -> No
 
         found = {each["text"]: each for each in changing.changes(namespace="prod", service="pay")}
         assert not any("other" in text for text in found)
+        assert not found["version v1 started"]["undo_command"]
         assert found["@pay/it's.yaml #1 published"]["is_superseded"]
         for text, kind in (
             ("old weight 100 → 7", "operator"),

@@ -176,11 +176,13 @@ class ClusterClient:
             lambda node: self.ask(node, type_, request, answer, timeout_ms=timeout_ms),
         )
 
-    async def audit(self, who: str, after: str, limit: int) -> AuditPage:
+    async def audit(self, who: str, after: str, limit: int, before_ms: int = 0) -> AuditPage:
         """Return a page of the audit entries of all nodes, optionally of one principal only."""
         session = await self.session()
         deadline = _deadline(limits.HTTP_FORWARD_MS)
-        return await audit_page(session, who=who, after=after, limit=limit, deadline=deadline)
+        return await audit_page(
+            session, who=who, after=after, before_ms=before_ms, limit=limit, deadline=deadline
+        )
 
     async def primaries_of(self, shards: Iterable[ShardId]) -> dict[NodeId, list[ShardId]]:
         """Group shards by primary. Shards without a primary are listed under node 0."""

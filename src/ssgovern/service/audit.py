@@ -151,6 +151,8 @@ class Audit:
                 break
             if request.before and entry.number >= request.before:
                 continue
+            if request.before_ms and entry.time_ms >= request.before_ms:
+                continue
             if request.who and entry.who != request.who:
                 continue
             found.entries.append(entry)

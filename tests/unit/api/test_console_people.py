@@ -94,8 +94,9 @@ def test_every_command_and_refused_request_has_words() -> None:
 def test_the_audit_is_paged_and_names_missing_nodes() -> None:
     """The audit page links to older entries for the same user and names unresponsive nodes."""
     page = AuditPage((), "1.7-2.9", ((2, "it is down"),))
-    pager = audit(renderers()["en"], page, NAMES, "a&b", "1.9").pieces["audit-pager"]
-    assert "q=a%26b&amp;after=1.7-2.9" in pager
+    wanted = EventSelection(q="a&b", ends="2026-01-02T03:00")
+    pager = audit(renderers()["en"], page, NAMES, wanted, "1.9").pieces["audit-pager"]
+    assert "q=a%26b&amp;to=2026-01-02T03%3A00&amp;after=1.7-2.9" in pager
     assert "n2 did not answer" in pager
     assert "Newest" in pager
 

@@ -56,6 +56,11 @@ class Silent:
         await asyncio.Event().wait()
         raise AssertionError("it is never set")
 
+    async def primaries_of(self, *_arguments: object) -> None:
+        await asyncio.Event().wait()
+
+    events_of = primaries_of
+
 
 def console_of(site: Site) -> Console:
     site.cluster_client = Unreachable()  # type: ignore[assignment]
@@ -444,8 +449,8 @@ def test_overview_pages_show_only_readable_services(page: str) -> None:
         assert site.cluster_client.reach == Reach([cart])
     if page != "/events":
         assert "/services/prod/default/cart" in answer.text
-    assert ("data-chart" in ask(site, page, headers=HTML).text) is (page == "/")
-    assert "data-chart" not in answer.text
+    assert ('class="card" href="/cluster"' in ask(site, page, headers=HTML).text) is (page == "/")
+    assert 'class="card" href="/cluster"' not in answer.text
 
 
 def test_capabilities_replace_no_text() -> None:

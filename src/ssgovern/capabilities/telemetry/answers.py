@@ -398,6 +398,9 @@ class CollectorState(TelemetryBody):
     oldest_record_ms: int = Field(description="0 if there are no spans or logs")
     stored: dict[str, int] = Field(description="items of all namespaces since it started")
     losses: list[TelemetryLoss]
+    namespaces: list[str] = Field(
+        default=[], description="with calls in the last hour; only for a caller who may read all"
+    )
 
 
 class CollectorList(TelemetryAnswer):

@@ -50,7 +50,13 @@ class AuditPage:
 
 
 async def audit_page(
-    session: ClientSession, *, who: str = "", after: str = "", limit: int, deadline: float
+    session: ClientSession,
+    *,
+    who: str = "",
+    after: str = "",
+    before_ms: int = 0,
+    limit: int,
+    deadline: float,
 ) -> AuditPage:
     """Return a page of the audit entries of all nodes, optionally of one principal only.
 
@@ -64,7 +70,9 @@ async def audit_page(
     places = _places(after)
 
     async def ask(node: NodeId) -> Sequence[native_pb2.AuditEntry]:
-        request = native_pb2.AuditRequest(limit=limit, before=places.get(node, 0), who=who)
+        request = native_pb2.AuditRequest(
+            limit=limit, before=places.get(node, 0), who=who, before_ms=before_ms
+        )
         answer = await ask_node(
             session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
         )

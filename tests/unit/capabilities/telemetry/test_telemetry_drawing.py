@@ -218,7 +218,8 @@ def test_the_numbers_of_close_marks_stay_apart() -> None:
 
 def test_figures_are_brief_and_never_flatter() -> None:
     """One error in a million is not 100%, and no figure uses an exponent."""
-    assert formats.success(edge(("a", "b"), calls=10**6, errors=1)) == "99.9%"
+    assert formats.errors(edge(("a", "b"), calls=10**6, errors=1)) == "0.1%"
+    assert formats.errors(edge(("a", "b"), calls=10**6, errors=10**6 - 1)) == "99.9%"
     rates = [formats.rate(each) for each in (0.00001, 0.0123, 9.876, 999.7, 123_456)]
     assert rates == ["<0.001/s", "0.012/s", "9.88/s", "1k/s", "123k/s"]
     times = [formats.duration(each) for each in (0.0421, 9.96, 999.6, 61_000)]

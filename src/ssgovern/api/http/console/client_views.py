@@ -5,11 +5,13 @@ Only renders; the caller fetches the data.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.api.http.console.audit_text import describe
-from ssgovern.api.http.console.event_views import changes_of
+from ssgovern.api.http.console.event_views import EventSelection, changes_of
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, span
 from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.client.operating.access import TokenUses
@@ -27,6 +29,8 @@ _BEHIND_S = 2.5
 Subscribers report their position with heartbeats, so a lag of a second or two is normal.
 """
 # --- sessions -----------------------------------------------------------------------------
+
+_LINE = re.compile("line ([0-9]+)")
 
 
 def sessions(renderer: Renderer, page: SessionPage | SsGovernError, names: dict[int, str]) -> View:
@@ -106,15 +110,17 @@ def audit(
     renderer: Renderer,
     found: AuditPage | SsGovernError,
     names: dict[int, str],
-    who: str,
+    wanted: EventSelection,
     after: str,
 ) -> View:
-    """Build one page of the audit log, optionally filtered by caller."""
+    """Build one page of the audit log, optionally filtered by caller and time."""
     view = View()
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     page = AuditPage(()) if isinstance(found, SsGovernError) else found
     missing = ", ".join(names.get(node, str(node)) for node, _ in page.failed)
-    view.pieces["audit-pager"] = renderer.piece("audit_pager", who, after, page.next_after, missing)
+    view.pieces["audit-pager"] = renderer.piece(
+        "audit_pager", wanted, after, page.next_after, missing
+    )
     view.pieces["audit-empty"] = renderer.piece("emptiness", "audit", not page.entries, fault)
     add_list(
         view,
@@ -128,13 +134,24 @@ def audit(
                     describe(renderer, each),
                     _outcome(renderer, each.outcome),
                     names.get(each.node_id, str(each.node_id)),
-                    changes_of(renderer, each.changes),
+                    changes_of(renderer, (e for e in each.changes if not _LINE.fullmatch(e.name))),
+                    _diff(each.changes),
                 ),
             )
             for each in page.entries
         ),
     )
     return view
+
+
+def _diff(changes: Iterable[native_pb2.AuditField]) -> list[tuple[str, str, str]]:
+    """Return the changed lines of a text as (HTML element, line number, text)."""
+    found = []
+    for each in changes:
+        if line := _LINE.fullmatch(each.name):
+            found += [("del", line[1], each.before)] * bool(each.before)
+            found += [("ins", line[1], each.after)] * bool(each.after)
+    return found
 
 
 def _outcome(renderer: Renderer, outcome: str) -> str:

@@ -33,6 +33,7 @@ from ssgovern.api.http.console.calls import (
     LANGUAGE_COOKIE,
     ConsoleCall,
     form_of,
+    is_granted,
     is_hex,
     key_of,
     language_wanted,
@@ -42,7 +43,7 @@ from ssgovern.api.http.console.calls import (
     table_query_of,
     user_of,
 )
-from ssgovern.api.http.console.extensions import extensions
+from ssgovern.api.http.console.extensions import MenuEntry, extensions
 from ssgovern.api.http.console.live import Streams
 from ssgovern.api.http.console.query_cache import QueryCache
 from ssgovern.api.http.console.rendering import (
@@ -52,6 +53,7 @@ from ssgovern.api.http.console.rendering import (
     points_json,
     renderers,
     service_url,
+    wrapped,
 )
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.api.http.console.summary import ClusterSummary
@@ -90,6 +92,8 @@ _HEADERS = {
 _CONSOLE_HEADER = "x-ss-govern-console"
 _MENU = ("cluster", "sessions", "events", "audit", "access")
 _RECENT = 8
+_OVERVIEW_WAIT_MS = 1_000
+"""Longer than for other pages, because the headline depends on the capabilities' queries."""
 _TIMELINE = 8
 _HOME = "/overview"
 """The page at `/`."""
@@ -183,7 +187,9 @@ class Console:
         def search(call: ConsoleCall) -> dict[str, object]:
             return {"filters": table_query_of(call)}
 
-        site.page(_HOME, Page("overview", self._overview))
+        site.page(
+            _HOME, Page("overview", self._overview, self._of_overview, wait_ms=_OVERVIEW_WAIT_MS)
+        )
         site.page("/services", Page("services", self._services, self._listing))
         site.page(
             "/services/{namespace}/{group}/{service}",
@@ -192,7 +198,7 @@ class Console:
         site.page("/cluster", Page("cluster", self._cluster, self._of_cluster))
         site.page("/sessions", Page("sessions", self._sessions, search))
         site.page("/events", Page("events", self._events, self._of_events))
-        site.page("/audit", Page("audit", self._audit))
+        site.page("/audit", Page("audit", self._audit, self._of_audit))
         site.page("/access", Page("access", self._access, search))
 
     # --- requests --------------------------------------------------------------------------
@@ -301,7 +307,7 @@ class Console:
         return {
             "page": page,
             "here": menu or page,
-            "nav": _nav(),
+            "nav": _nav(may_read=is_granted(call, "read")),
             "who": call.renderer.say("open_access") if call.who is None else call.who.name,
             "can_log_out": call.who is not None,
             "csrf": "" if self._gate is None else self._gate.csrf(call.headers),
@@ -332,12 +338,19 @@ class Console:
 
     async def _overview(self, call: ConsoleCall) -> View:
         renderer, reach = call.renderer, self._reach(call)
-        view = views.overview(renderer, self._summary.within(reach))
+        parts = {id_: await make(call) for id_, make in self._site.overview_parts.items()}
+        bad = [reason for each in parts.values() for reason in each.bad]
+        notes = [reason for each in parts.values() for reason in each.notes]
+        view = views.overview(renderer, self._summary.within(reach), bad, notes)
+        view.pieces |= {id_: wrapped(id_, each.html) for id_, each in parts.items()}
         recent = await call.queries.events(_RECENT, reach=reach)
         view.pieces["recent"] = event_views.timeline(
             renderer, "recent", recent, renderer.say("events_none_text")
         )
         return view
+
+    def _of_overview(self, _call: ConsoleCall) -> dict[str, object]:
+        return {"parts": list(self._site.overview_parts)}
 
     async def _services(self, call: ConsoleCall) -> View:
         reach, filters = self._reach(call), table_query_of(call)
@@ -367,9 +380,13 @@ class Console:
 
     async def _audit(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "admin")
-        who, after = table_query_of(call).q, call.query.get("after", "")
-        found = await call.queries.audit(who, after)
-        return client_views.audit(call.renderer, found, views.node_names(self._summary), who, after)
+        wanted, after = event_views.EventSelection.of(call.query), call.query.get("after", "")
+        found = await call.queries.audit(wanted.q, after, max(wanted.only.before_ms, 0))
+        names = views.node_names(self._summary)
+        return client_views.audit(call.renderer, found, names, wanted, after)
+
+    def _of_audit(self, call: ConsoleCall) -> dict[str, object]:
+        return {"filters": event_views.EventSelection.of(call.query)}
 
     async def _access(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "admin")
@@ -564,10 +581,11 @@ class Console:
 
 
 @cache
-def _nav() -> tuple[tuple[str, str], ...]:
-    """Return the menu entries with their URLs."""
+def _nav(*, may_read: bool) -> tuple[MenuEntry, ...]:
+    """Return the entries of the menu."""
+    first = (entry for each in extensions() for entry in each.menu_entries if may_read)
     names = ("services", *(each.menu for each in extensions() if each.menu), *_MENU)
-    return (("overview", "/"), *((name, f"/{name}") for name in names))
+    return (MenuEntry("overview", "/"), *first, *(MenuEntry(name, f"/{name}") for name in names))
 
 
 def _check_method(call: ConsoleCall, by_method: Mapping[str, object]) -> None:

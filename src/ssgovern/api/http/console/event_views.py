@@ -216,11 +216,17 @@ def item_of(
         service_url=service_url(service) if service else "",
         text=_decision(renderer, event, names)
         if event.is_cluster
-        else renderer.say(f"event_{event.kind}", id=event.instance_id, address=event.address),
+        else renderer.say(_text_key(event), id=event.instance_id, address=event.address),
         # The translated text does not include the reason, so show the controller's English sentence
         # as well.
         detail=event.reason if shows_reason else changes_of(renderer, event.changes),
     )
+
+
+def _text_key(event: Event) -> str:
+    """Return the key of an event's text, which omits an address that repeats the id."""
+    is_repeated = event.kind in _CHOICES["came"] and event.instance_id == event.address
+    return f"event_{event.kind}{'_itself' * is_repeated}"
 
 
 def _which(event: Event) -> str:

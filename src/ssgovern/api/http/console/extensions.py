@@ -30,6 +30,15 @@ class ServiceTab(NamedTuple):
     """The tab is hidden from a user who has this right nowhere."""
 
 
+class MenuEntry(NamedTuple):
+    """A further entry of the menu. `name` is the key of its label, and the name of its icon."""
+
+    name: str
+    url: str
+    count_url: str = ""
+    """Answers `{"count": N, "url": URL}`. While N is not 0, the entry shows it and leads to URL."""
+
+
 class ConsoleExtension(NamedTuple):
     """The additions of one capability to the console.
 
@@ -68,6 +77,8 @@ class ConsoleExtension(NamedTuple):
     """
     service_tabs: tuple[ServiceTab, ...] = ()
     """The capability's tabs on a service's page. The page behind a tab sets `Page.tab`."""
+    menu_entries: tuple[MenuEntry, ...] = ()
+    """Entries that follow Overview, for users who have the right `read` somewhere."""
 
 
 @cache

@@ -156,13 +156,13 @@ class QueryCache:
 
         return await self.fetch(("subscribers", key), ask)
 
-    async def audit(self, who: str, after: str) -> AuditPage | SsGovernError:
+    async def audit(self, who: str, after: str, before_ms: int) -> AuditPage | SsGovernError:
         """Return a page of the audit, the newest entries first."""
 
         async def ask() -> AuditPage:
-            return await self.cluster_client.audit(who, after, limits.CONSOLE_ROWS_MAX)
+            return await self.cluster_client.audit(who, after, limits.CONSOLE_ROWS_MAX, before_ms)
 
-        return await self.fetch(("audit", who, after), ask)
+        return await self.fetch(("audit", who, after, before_ms), ask)
 
     async def access(self) -> native_pb2.AccessResponse | SsGovernError:
         """Return users, tokens and roles."""

@@ -87,6 +87,11 @@ def _bytecode() -> dict[str, bytes]:
     return _COMPILED.by_key
 
 
+def wrapped(id_: str, content: str) -> Markup:
+    """Return HTML inside an element with an id, by which live updates replace it."""
+    return Markup('<div id="{}">{}</div>').format(id_, content)
+
+
 def add_list(view: View, name: str, items: Iterable[tuple[str, str]]) -> None:
     """Add a table to a view, from (row id, row HTML) pairs."""
     ids: list[str] = []

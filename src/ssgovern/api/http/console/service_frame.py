@@ -11,18 +11,15 @@ from dataclasses import replace
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from markupsafe import Markup
-
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.extensions import ServiceTab, extensions
-from ssgovern.api.http.console.rendering import View, service_url
+from ssgovern.api.http.console.rendering import View, service_url, wrapped
 from ssgovern.api.http.console.site import Page, Site
 from ssgovern.model import ServiceKey
 
 _TIME = ("range", "until")
 _TIME_CHARS_MAX = 16
 _LAST_PLACE = 1_000
-_PANEL = Markup('<div id="{}">{}</div>')
 
 
 class ServiceFrame(NamedTuple):
@@ -62,7 +59,7 @@ async def view_of(site: Site, page: Page, call: ConsoleCall) -> View:
     # Copy the pieces, because users may share a cached view.
     pieces = dict(view.pieces)
     for id_ in (*frame.above, *frame.below):
-        pieces[id_] = _PANEL.format(id_, await site.service_panels[id_].render(call, frame.key))
+        pieces[id_] = wrapped(id_, await site.service_panels[id_].render(call, frame.key))
     return replace(view, pieces=pieces)
 
 

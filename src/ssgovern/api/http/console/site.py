@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
 from markupsafe import Markup
@@ -58,6 +58,14 @@ class ServicePanel(NamedTuple):
     """The tab at whose end the panel stands. Without one, it stands above all tabs."""
 
 
+class OverviewPart(NamedTuple):
+    """A capability's part of the first page, and its reasons why not all is well."""
+
+    html: Markup
+    bad: Sequence[str] = ()
+    notes: Sequence[str] = ()
+
+
 class Site:
     """All routes of a console. If `access` is None (tests only), everything is allowed."""
 
@@ -77,6 +85,8 @@ class Site:
         self.handlers: Routes[Handler] = Routes()
         self.service_panels: dict[str, ServicePanel] = {}
         """The panels that capabilities add to a service's page, by their element ids."""
+        self.overview_parts: dict[str, Callable[[ConsoleCall], Awaitable[OverviewPart]]] = {}
+        """The functions that build the live parts of the first page, by their element ids."""
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 

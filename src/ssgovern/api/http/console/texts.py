@@ -38,7 +38,9 @@ def language_of(accept_language: str, chosen: str) -> Language:
 
 
 def say(language: Language, key: str, **values: object) -> str:
-    """Return a text with its placeholders filled."""
+    """Return a text with its placeholders filled. If `n` is 1, the text `KEY_one` is preferred."""
+    if values.get("n") in (1, "1") and f"{key}_one" in TEXTS:
+        key = f"{key}_one"
     text = TEXTS[key][LANGUAGES.index(language)]
     return text.format(**values) if values else text
 
@@ -137,7 +139,9 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "Protection is keeping {n} overdue sessions from expiring",
         "{n} 个会话本应过期，现被保护机制保留",
     ),
+    "why_moves_one": ("{n} shard is being moved", "{n} 个分片正在迁移"),
     "why_moves": ("{n} shards are being moved", "{n} 个分片正在迁移"),
+    "why_no_instances_one": ("{n} service has no available instance", "{n} 个服务没有可用实例"),
     "why_no_instances": (
         "{n} services have no available instance",
         "{n} 个服务没有可用实例",
@@ -149,6 +153,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "available": ("available", "可用"),
     "connections": ("Connections", "连接"),
     "subscriptions": ("Subscriptions", "订阅"),
+    "n_subscriptions_one": ("{n} subscription", "{n} 个订阅"),
     "n_subscriptions": ("{n} subscriptions", "{n} 个订阅"),
     "changes_rate": ("Changes per second", "每秒变更"),
     "changes_help": (
@@ -163,7 +168,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "chart_waits": ("No data in the last few minutes.", "最近几分钟没有数据。"),
     "chart_now": ("now", "现在"),
     "minutes_ago": ("{n} min ago", "{n} 分钟前"),
-    "attention": ("Services that need attention", "需要关注的服务"),
+    "attention": ("Unavailable instances", "不可用的实例"),
     "attention_none": (
         "All instances of all services are available.",
         "所有服务的全部实例均可用。",
@@ -178,7 +183,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "namespaces": ("Namespaces", "命名空间"),
     "namespace": ("Namespace", "命名空间"),
     "group": ("Group", "分组"),
-    "recent_events": ("Recent changes", "最近变更"),
+    "recent_events": ("Recent events", "最近事件"),
     "see_all": ("See all", "查看全部"),
     # --- nodes
     "node": ("Node", "节点"),
@@ -294,7 +299,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "does_not_say": ("not reported", "未报告"),
     "client": ("Client", "客户端"),
     "applied": ("Applied", "已应用"),
-    "timeline": ("Recent changes", "最近变更"),
+    "timeline": ("Recent events", "最近事件"),
+    "stored_where": ("Where it is stored", "存储位置"),
     "timeline_none": ("Nothing changed recently.", "最近没有变更。"),
     "disable_ask": (
         (
@@ -512,6 +518,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "Who changed what, and who was refused.",
         "谁更改了什么，谁被拒绝。",
     ),
+    "audit_until": ("Up to", "截至"),
+    "audit_show": ("Show", "显示"),
     "audit_none": ("No operator has changed anything yet", "还没有操作记录"),
     "of_everybody": ("show all users", "显示所有人的"),
     "without": ("{nodes} did not answer", "{nodes} 没有应答"),
@@ -519,6 +527,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "newest": ("Newest", "最新"),
     "outcome": ("Outcome", "结果"),
     "event_registered": ("{id} registered at {address}", "{id} 注册于 {address}"),
+    "event_registered_itself": ("{id} registered", "{id} 已注册"),
+    "event_replaced_itself": ("{id} registered again", "{id} 已重新注册"),
     "event_replaced": ("{id} registered again at {address}", "{id} 重新注册于 {address}"),
     "event_deregistered": ("{id} was deregistered", "{id} 已注销"),
     "event_updated": ("{id} changed", "{id} 已变更"),
@@ -535,6 +545,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "发生了一些节点已不记得的事件",
     ),
     "sessions_more": ("the first {n}; filter to see others", "前 {n} 个；请筛选查看其他"),
+    "sessions_shown_one": ("{n} session", "{n} 个会话"),
     "sessions_shown": ("{n} sessions", "{n} 个会话"),
     # --- access
     "users": ("Users", "用户"),

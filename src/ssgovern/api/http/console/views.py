@@ -7,7 +7,7 @@ depends on the rows shown, not on the registry's size, except for one pass over 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import nlargest
 from typing import Any, TypeVar
@@ -140,27 +140,21 @@ def node_names(summary: ClusterSummary) -> dict[int, str]:
 # --- overview -----------------------------------------------------------------------------
 
 
-def overview(renderer: Renderer, summary: ClusterSummary) -> View:
-    """Build the overview page. Nodes and charts are omitted if the summary is filtered."""
+def overview(
+    renderer: Renderer, summary: ClusterSummary, bad: Sequence[str] = (), notes: Sequence[str] = ()
+) -> View:
+    """Build the overview page. `bad` and `notes` are the capabilities' reasons for its headline."""
     view = View()
     nodes = node_lines(renderer, summary)
     lines = summary.lines
-    view.pieces["health"] = _health(renderer, summary, nodes)
-    points = summary.rates.points
-    p99 = next((each.push_ms_p99 for each in reversed(points) if each.push_ms_p99), None)
+    view.pieces["health"] = _health(renderer, summary, nodes, [*bad], [*notes])
     view.pieces["cards"] = renderer.piece(
         "cards",
         summary.totals(),
         sum(node.live for node in nodes),
         len(nodes),
-        points[-1].changes_per_s if points else None,
-        p99,
         len(summary.namespaces),
         summary.is_whole,
-    )
-    rows = nodes if summary.is_whole else []
-    add_list(
-        view, "nodes", ((f"node-{node.id}", renderer.piece("node_row", node)) for node in rows)
     )
     if lines:
         lacking = [line for line in lines if line.missing]
@@ -169,12 +163,6 @@ def overview(renderer: Renderer, summary: ClusterSummary) -> View:
         view.pieces["attention"] = renderer.piece("attention", worst, more)
     else:
         view.pieces["attention"] = renderer.piece("no_services", _server(summary))
-    if summary.is_whole:
-        view.points = {
-            "changes": [(each.time_ms, _rounded(each.changes_per_s)) for each in points],
-            "p50": [(each.time_ms, _rounded(each.push_ms_p50)) for each in points],
-            "p99": [(each.time_ms, _rounded(each.push_ms_p99)) for each in points],
-        }
     return view
 
 
@@ -186,10 +174,14 @@ def _urgency(line: ServiceCounts) -> tuple[bool, float, int]:
     return (line.available == 0, line.missing / line.instances, line.missing)
 
 
-def _health(renderer: Renderer, summary: ClusterSummary, nodes: list[NodeLine]) -> str:
+def _health(
+    renderer: Renderer,
+    summary: ClusterSummary,
+    nodes: list[NodeLine],
+    bad: list[str],
+    notes: list[str],
+) -> str:
     say, cluster = renderer.say, summary.cluster
-    bad: list[str] = []
-    notes: list[str] = []
     if cluster.shards_unavailable:
         bad.append(say("why_unavailable", n=cluster.shards_unavailable, of=cluster.shards_total))
     least = cluster.min_in_sync
@@ -454,6 +446,12 @@ def cluster(renderer: Renderer, summary: ClusterSummary) -> View:
         [names.get(each, str(each)) for each in known.candidates],
         len(nodes) <= 1,
     )
+    points = summary.rates.points
+    view.points = {
+        "changes": [(each.time_ms, _rounded(each.changes_per_s)) for each in points],
+        "p50": [(each.time_ms, _rounded(each.push_ms_p50)) for each in points],
+        "p99": [(each.time_ms, _rounded(each.push_ms_p99)) for each in points],
+    }
     squares = _squares(summary.rows())
     add_list(
         view,

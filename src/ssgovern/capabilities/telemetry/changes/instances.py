@@ -6,6 +6,7 @@ calls also cover services that are not registered, and events that the nodes no 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Any
@@ -32,6 +33,8 @@ _STARTS = (EventKind.REGISTERED, EventKind.REPLACED)
 _ACTIONS = (EventKind.UPDATED, EventKind.UNHEALTHY, EventKind.OUT_OF_SERVICE, EventKind.IN_SERVICE)
 """Nodes find these four kinds together faster than any three of them."""
 _LOOKED_BACK_MS = 3_600_000
+_FIRST_CALL = "first-call"
+_STEP_MS_MIN = 60_000
 _SAME_ACTION_MS = 10_000
 _NAMED_MAX = 3
 _COMMANDS_MAX = 10
@@ -70,10 +73,12 @@ def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator
     """Yield a deployment for each version, at the registration of its oldest instance."""
     for version in sorted({each.version for each in instances}):
         own = [each for each in instances if each.version == version]
-        # Disabling a version is a way back only while another version takes its calls.
-        can_leave = any(each.available for each in instances if each.version != version)
+        started_ms = min(each.registered_at_ms for each in own)
+        # Disabling a version is a way back only while an earlier version takes its calls.
+        earlier = (e for e in instances if (e.registered_at_ms, e.version) < (started_ms, version))
+        can_leave = any(each.available for each in earlier)
         command = _updates(key, [each.id for each in own], "--disable") if can_leave else ""
-        yield _deployment(key, version, min(each.registered_at_ms for each in own), command)
+        yield _deployment("start", key, version, started_ms, command)
 
 
 def operators_actions(events: Iterable[Event]) -> Iterator[SystemChange]:
@@ -145,7 +150,7 @@ async def from_calls(ask: AskTelemetry, scope: ChangeScope) -> SystemChanges:
         missing += answer.missing
         key = ServiceKey(scope.namespace, DEFAULT_GROUP, name)
         found += [
-            _deployment(key, each.name, each.points[0].time_ms)
+            _deployment(_FIRST_CALL, key, each.name, each.points[0].time_ms)
             for each in answer.series
             if (name, each.name) in new
         ]
@@ -161,9 +166,27 @@ def query_range(namespace: str, since_ms: int, until_ms: int) -> dict[str, Any]:
     return {"namespace": namespace, "since": since, "until": until}
 
 
-def _deployment(key: ServiceKey, version: str, time_ms: int, command: str = "") -> SystemChange:
+def without_repeats(changes: Sequence[SystemChange], scope: ChangeScope) -> list[SystemChange]:
+    """Drop each first call that the registry has as a start, with its exact time.
+
+    A first call well before the start stays: the instances have restarted since they were deployed.
+    """
+    # The time of a first call is rounded down to a step, which is longer in a longer range.
+    step_ms = max((scope.until_ms - scope.since_ms) // 100, _STEP_MS_MIN)
+    starts = {each.id.removeprefix("start:"): each.time_ms for each in changes}
+    return [
+        each
+        for each in changes
+        if not each.id.startswith(f"{_FIRST_CALL}:")
+        or starts.get(each.id.partition(":")[2], math.inf) > each.time_ms + step_ms
+    ]
+
+
+def _deployment(
+    source: str, key: ServiceKey, version: str, time_ms: int, command: str = ""
+) -> SystemChange:
     return SystemChange(
-        id=f"deployment:{key.namespace}/{key.service}#{version}",
+        id=f"{source}:{key.namespace}/{key.service}#{version}",
         time_ms=time_ms,
         kind="deployment",
         namespace=key.namespace,

@@ -93,7 +93,6 @@ async def list_changes(
     sources = [
         partial(_from_items, cluster_client, scope),
         partial(instances.from_calls, ask, scope),
-        # Last, because the registry's deployment replaces that of the calls: its time is exact.
         partial(instances.from_registry, cluster_client, scope),
     ]
     for _, source in with_component(lambda each: each.changes):
@@ -101,8 +100,9 @@ async def list_changes(
     async with TaskGroup() as tasks:
         asking = [tasks.create_task(_or_missing(each)) for each in sources]
     parts += [each.result() for each in asking]
-    by_id = {e.id: e for part in parts for e in part.changes if _is_asked(e, scope)}
-    found = sorted(filter(rights.allow, by_id.values()), key=lambda each: -each.time_ms)
+    asked = [each for part in parts for each in part.changes if _is_asked(each, scope)]
+    asked = instances.without_repeats(asked, scope)
+    found = sorted(filter(rights.allow, asked), key=lambda each: -each.time_ms)
     return SystemChanges(
         changes=[_with_visible_readers(each, rights) for each in found[: query.limit]],
         more=len(found) > query.limit or any(part.more for part in parts),

@@ -130,7 +130,9 @@ def _read(
             partial.totals, losses = writer.totals.read(scope, state.id)
             partial.collectors = [state.model_copy(update={"losses": losses})]
         case _:
-            partial.collectors = [state.model_copy(update={"losses": read_losses(counts, scope)})]
+            namespaces = writer.totals.namespaces() if scope.visible is None else []
+            update = {"losses": read_losses(counts, scope), "namespaces": namespaces}
+            partial.collectors = [state.model_copy(update=update)]
     return partial
 
 

@@ -41,6 +41,7 @@ _CELLS = {
     for cell in range(CELL_MIN, CELL_MAX + 1)
 }
 """For each histogram cell, its Prometheus bucket and its middle value."""
+_NAMESPACES_MAX = 200
 _IDLE_S = 3_600
 _CALLERS = frozenset(int(view) for view in CallView if view.is_callers)
 
@@ -111,6 +112,11 @@ class RunningTotals:
         """
         with self._lock:
             self._series = {k: v for k, v in self._series.items() if now_s - v.used_s < _IDLE_S}
+
+    def namespaces(self) -> list[str]:
+        """Return the first namespaces that have had calls within the last hour."""
+        with self._lock:
+            return sorted({key[0] for key in self._series} - {OTHER})[:_NAMESPACES_MAX]
 
     def read(
         self, scope: QueryScope, collector: str

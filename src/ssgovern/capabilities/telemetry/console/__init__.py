@@ -5,9 +5,15 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
+from ssgovern.api.http.console.extensions import ConsoleExtension, MenuEntry, ServiceTab
 from ssgovern.capabilities.telemetry.console import alarm_texts, frame_texts, log_texts, trace_texts
-from ssgovern.capabilities.telemetry.console.addresses import of_service, records_of
+from ssgovern.capabilities.telemetry.console.addresses import (
+    ALARM_COUNT,
+    CHANGES,
+    HOME,
+    of_service,
+    records_of,
+)
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
 from ssgovern.capability import LazyModule
 
@@ -30,5 +36,9 @@ CONSOLE = ConsoleExtension(
         ServiceTab("logs", partial(records_of, "logs"), 40, "telemetry-read"),
         ServiceTab("traces", partial(records_of, "traces"), 50, "telemetry-read"),
         ServiceTab("changes", partial(records_of, "changes"), 60),
+    ),
+    menu_entries=(
+        MenuEntry("telemetry_alarms", f"{HOME}/alarms", ALARM_COUNT),
+        MenuEntry("telemetry_changes", CHANGES),
     ),
 )

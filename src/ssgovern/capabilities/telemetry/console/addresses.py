@@ -16,6 +16,7 @@ from ssgovern.capabilities.telemetry.console.bounds import NamespaceBounds
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 
 HOME = "/telemetry"
+ALARM_COUNT = f"{HOME}/alarm-count"
 CHANGES = f"{HOME}/changes"
 RANGES_S = {
     "1m": 60,

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import math
-
 from ssgovern.api.http.console.rendering import Renderer, size, span
+from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.capabilities.telemetry.answers import CallFigures
 from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, PageAddress, around
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
-from ssgovern.capabilities.telemetry.console.texts import TEXTS
 from ssgovern.capabilities.telemetry.log_text import without_colours
 from ssgovern.capabilities.telemetry.search import SearchTerm, terms_of
 
@@ -44,13 +42,6 @@ def duration(ms: float) -> str:
     if 0 < ms < 0.9995:
         return f"{ms * 1000:.0f} µs"
     return f"{ms:.2g} ms" if ms < 9.95 else f"{ms:.0f} ms"
-
-
-def success(figures: CallFigures) -> str:
-    """Format the share of calls that succeeded. It is rounded down, so 100% means no error."""
-    if not figures.calls:
-        return NOTHING
-    return f"{math.floor(1000 * (figures.calls - figures.errors) / figures.calls) / 10:g}%"
 
 
 def errors(figures: CallFigures) -> str:

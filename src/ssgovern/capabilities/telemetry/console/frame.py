@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from markupsafe import Markup
 
 from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.rendering import View
+from ssgovern.api.http.console.rendering import View, wrapped
 from ssgovern.api.http.console.site import Page, Site
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
@@ -43,17 +43,17 @@ TABS = (
     ("topology", ""),
     ("traces", "/traces"),
     ("logs", "/logs"),
-    ("changes", "/changes"),
     ("machines", "/machines"),
-    ("alarms", "/alarms"),
     ("collectors", "/collectors"),
 )
-"""The tabs, each as (name, path below `/telemetry`). A tab's label is the text `telemetry_NAME`."""
+"""The tabs, each as (name, path below `/telemetry`). A tab's label is the text `telemetry_NAME`.
+
+A page whose `tab` is not among them has the menu entry `telemetry_TAB` instead.
+"""
 
 _INTERVAL_MS = 10_000
 _FRESH_S, _FRESH_S_OF_LONG_RANGES = 3.0, 30.0
 _SLICE = 25
-_SECTION = Markup('<div id="tm-{}">{}</div>')
 
 
 class PageVisit:
@@ -169,7 +169,7 @@ class TelemetryPage(NamedTuple):
             f"telemetry_{self.template}",
             lambda call: self._view(site, call),
             values,
-            menu="telemetry",
+            menu="telemetry" if self.tab in dict(TABS) else f"telemetry_{self.tab}",
             wait_ms=limits.TELEMETRY_PAGE_WAIT_MS,
             tab=self.service_tab,
             service=service_in,
@@ -207,7 +207,7 @@ class TelemetryPage(NamedTuple):
         visit.show("namespaces", "namespaces", (await visit.collectors()).namespaces)
         sections = {**visit.sections, "notice": notice, "window": visit.time_bar()}
         names = ("notice", "window", "namespaces", *self.sections)
-        return View({f"tm-{name}": _SECTION.format(name, sections.get(name, "")) for name in names})
+        return View({f"tm-{name}": wrapped(f"tm-{name}", sections.get(name, "")) for name in names})
 
 
 def frame_values(

@@ -16,7 +16,7 @@ from ssgovern.capabilities.telemetry.answers import CollectorList
 from ssgovern.capabilities.telemetry.console.bounds import ITEM, NamespaceBounds, read_bounds
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
-from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
 from ssgovern.errors import NotFoundError, SsGovernError, UnavailableError
 from ssgovern.model import Reach
 
@@ -44,7 +44,7 @@ async def briefly(
 
     async def in_time() -> T:
         try:
-            async with asyncio.timeout(limits.CONSOLE_TIMEOUT_MS / 1000):
+            async with asyncio.timeout(2 * limits.CONSOLE_TIMEOUT_MS / 1000):
                 return await ask()
         except TimeoutError:
             raise UnavailableError("a node or collector did not answer in time") from None
@@ -79,7 +79,9 @@ async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
     found = await briefly(call, ("collectors",), ask)
     collectors = [] if isinstance(found, SsGovernError) else found.collectors
     reach = _reach_of_any(site, call)
-    names = {*site.summary.within(reach).namespaces}
+    names = {name for each in collectors for name in each.namespaces}
+    names = {each for each in names if reach is None or visible_in(reach, each)}
+    names |= {*site.summary.within(reach).namespaces}
     address = collectors[0].http_address if collectors else _USUAL_ADDRESS
     return CollectorFacts(sorted(names - {COLLECTORS.namespace}), f"http://{address}")
 

@@ -12,7 +12,15 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry.answers import SampledMachine, SampledRuntime, SampleSeries
 from ssgovern.capabilities.telemetry.console import measures
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
-from ssgovern.capabilities.telemetry.console.charts import LINES_MAX, LineChart, Points, TimeAxis
+from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
+from ssgovern.capabilities.telemetry.console.charts import (
+    LINES_MAX,
+    MARKS_MAX,
+    ChartMark,
+    LineChart,
+    Points,
+    TimeAxis,
+)
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.measures import Measure
 from ssgovern.capabilities.telemetry.quantities import Readings, readings_of
@@ -66,9 +74,11 @@ async def fill_charts(visit: PageVisit) -> None:
     wanted = {name: at.text(name) for name in ("machine", "service", "instance")}
     scope = visit.scope(window) | wanted
     runtimes = (await visit.ask(RuntimesQuery(**scope, top=_SENDERS_MAX))).runtimes
+    changed = None
     if wanted["service"]:
+        changed = await changes_in(visit, window, wanted["service"], MARKS_MAX)
         rows, shown = _rows(runtimes, window, measures.RUNTIME_COLUMNS[:1]), measures.OF_RUNTIMES
-        charts, is_cut = await _charts(visit, window, scope, rows, shown)
+        charts, is_cut = await _charts(visit, window, scope, rows, shown, marks_of(visit, changed))
     else:
         machines = (await visit.ask(MachinesQuery(**scope, top=1))).machines
         rows = _rows(machines if wanted["machine"] else (), window, ())
@@ -77,7 +87,7 @@ async def fill_charts(visit: PageVisit) -> None:
         visit.show("charts", "no_samples")
         return
     own = {} if wanted["service"] else measures.CONTAINER_LIMITS
-    visit.show("charts", "sample_charts", charts, is_cut, rows[0].readings, own)
+    visit.show("charts", "sample_charts", charts, is_cut, rows[0].readings, own, changed)
     recent = TimeWindow(window.until_ms - 900_000, window.until_ms)
     latest = await visit.ask(RuntimesQuery(**visit.scope(recent) | wanted, top=_SENDERS_MAX))
     rows = _rows(latest.runtimes, recent, measures.RUNTIME_COLUMNS[:1])[: limits.CONSOLE_PAGE]
@@ -130,6 +140,7 @@ async def _charts(
     scope: dict[str, Any],
     rows: Sequence[SenderRow],
     shown: Sequence[Measure],
+    marks: Sequence[ChartMark] = (),
 ) -> tuple[list[LineChart], bool]:
     """Return a chart for each available measure, and whether any lines were omitted."""
     charts, is_cut = [], len(rows) > LINES_MAX
@@ -145,7 +156,7 @@ async def _charts(
             step_ms, is_cut = found.step_ms, is_cut or found.more
         if step_ms:
             lines = _lines(series, measure, ranks)
-            axis = TimeAxis(window, _joined_ms(list(lines.values()), step_ms))
+            axis = TimeAxis(window, _joined_ms(list(lines.values()), step_ms), marks)
             charts.append(axis.chart(measure.key, measure.unit, lines))
     return charts, is_cut
 

@@ -15,6 +15,7 @@ from ssgovern.capabilities.telemetry.console import (
     changes,
     logs,
     machines,
+    overview,
     records,
     service_calls,
     topology,
@@ -98,6 +99,7 @@ def add(site: Site) -> None:
     site.on("GET", f"{HOME}/open-trace", _open_trace)
     alarms.add(site)
     beside.add(site)
+    overview.add(site)
     changes.add(site)
 
 

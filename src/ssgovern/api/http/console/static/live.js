@@ -3,7 +3,7 @@
 (() => {
   "use strict";
   const FOCUSED = "a, button, summary, input, [tabindex]";
-  const SILENT_MS = 5000, SLOW_MS = 30000, FIRST_MS = 500, MOST_MS = 10000;
+  const SILENT_MS = 5000, SLOW_MS = 30000, FIRST_MS = 500, MOST_MS = 10000, COUNT_MS = 5000;
   const held = new Map();
   let source = null, retry = 0, pause = FIRST_MS, timeoutMs = SILENT_MS, receivedAt = 0, begun = 0, lostAt = 0, address = "", token = null;
 
@@ -191,6 +191,23 @@
   addEventListener("pagehide", close);
   addEventListener("pageshow", (e) => { if (e.persisted) location.reload(); });
   document.addEventListener("htmx:afterSettle", () => { times(document); showPicked(); fillSlots(); if (wanted() !== address) open(); });
+
+  // --- counts in the menu
+  async function count() {
+    if (document.hidden || lostAt) return;
+    for (const badge of document.querySelectorAll("[data-count-of]")) {
+      const answer = await fetch(badge.dataset.countOf).then((e) => e.ok ? e.json() : null).catch(() => null);
+      if (!answer) continue;
+      badge.textContent = answer.count;
+      badge.hidden = !answer.count;
+      badge.parentElement.href = answer.count ? answer.url : badge.dataset.url;
+    }
+  }
+  setInterval(count, COUNT_MS);
+  count();
+  // On a phone the menu scrolls sideways.
+  const entry = document.querySelector("nav [aria-current]");
+  if (entry) entry.parentElement.scrollLeft = entry.offsetLeft - innerWidth / 2;
 
   // --- actions: confirmation dialog and result toast
   function toast(text, kind) {

@@ -1,0 +1,184 @@
+"""Telemetry's part of the first page, and the count of alarms in the menu.
+
+Invariant: if a source cannot be read, the headline says so instead of "All is well". Only a system
+without any collector is calm without figures.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+from starlette.responses import Response
+
+from ssgovern.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.api.http.console.site import OverviewPart, Site
+from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
+from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.changes.bodies import SystemChanges
+from ssgovern.capabilities.telemetry.console import graph
+from ssgovern.capabilities.telemetry.console.addresses import (
+    ALARM_COUNT,
+    CHANGES,
+    HOME,
+    PageAddress,
+    url,
+)
+from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
+from ssgovern.capabilities.telemetry.console.changes import changes_in
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
+from ssgovern.capabilities.telemetry.console.graph import JudgedService
+from ssgovern.capabilities.telemetry.console.lookups import briefly, collector_facts
+from ssgovern.capabilities.telemetry.queries import TopologyQuery
+from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, visible_in
+from ssgovern.errors import SsGovernError
+from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.runtime.tasks import TaskGroup
+
+T = TypeVar("T")
+
+_SHOWN = 6
+_NAMED = 3
+_NAMESPACES_MAX = 8
+_EDGES_MAX = 2_000
+_CHANGES_RANGE = "6h"
+
+
+class Trouble(NamedTuple):
+    """A failing or slow service, with the address from which its links are built."""
+
+    at: PageAddress
+    service: JudgedService
+
+
+class Troubles(NamedTuple):
+    """The failing and slow services, the worst first, and why some may be missing."""
+
+    found: list[Trouble]
+    missing: list[str]
+
+
+def add(site: Site) -> None:
+    """Add the part and the count to a console."""
+    site.overview_parts["tm-overview"] = partial(_part, site)
+    site.on("GET", ALARM_COUNT, partial(_count, site))
+
+
+async def _firing(site: Site, call: ConsoleCall) -> list[ShownAlarm] | SsGovernError:
+    backend, reach = site.backend, reach_of(site, call, "read")
+    operations = AlarmOperations(backend.services["telemetry"], backend.cluster_client, reach)
+    return await briefly(call, ("firing", reach), operations.firing)
+
+
+async def _count(site: Site, call: ConsoleCall) -> Response:
+    found = await _firing(site, call)
+    loud = [] if isinstance(found, SsGovernError) else [e for e in found if not e.silenced]
+    count = "?" if isinstance(found, SsGovernError) else len(loud)
+    answer = {"count": count, "url": url(f"{HOME}/alarms", ns=loud and loud[0].namespace)}
+    return Response(json.dumps(answer), media_type="application/json")
+
+
+async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
+    found, missing = [], []
+    for visit in visits:
+        await visit.load_bounds()
+        window = visit.window("1m", settled=True)._replace(until_ms=visit.now_ms + 1)
+        calls = await visit.ask(TopologyQuery(**visit.scope(window), top=_EDGES_MAX))
+        found += [
+            Trouble(visit.address, each)
+            for each in graph.judged(calls, visit.address.bounds).values()
+            if each.condition in ("failing", "slow")
+        ]
+        missing += [f"{id_}: {reason}" for id_, reason in visit.missing.items()]
+    found.sort(key=_severity, reverse=True)
+    return Troubles(found, list(dict.fromkeys(missing)))
+
+
+def _severity(trouble: Trouble) -> tuple[float, float]:
+    calls = trouble.service.calls
+    return (trouble.service.condition == "failing") * calls.errors / calls.calls, calls.p99_ms
+
+
+async def _changes(visits: Sequence[PageVisit]) -> SystemChanges:
+    lists = [await changes_in(each, each.window(_CHANGES_RANGE), "", _SHOWN) for each in visits]
+    found = sorted((e for each in lists for e in each.changes), key=lambda each: -each.time_ms)
+    missing = dict.fromkeys(why for each in lists for why in each.missing)
+    return SystemChanges(changes=found[:_SHOWN], missing=list(missing))
+
+
+def _named(namespace: str, service: str) -> str:
+    return service if namespace == DEFAULT_NAMESPACE else f"{namespace}/{service}"
+
+
+async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
+    renderer, reach = call.renderer, reach_of(site, call, "read")
+    known = {DEFAULT_NAMESPACE, *(await collector_facts(site, call)).namespaces}
+    namespaces = sorted(each for each in known if reach is None or visible_in(reach, each))
+    addresses = [PageAddress.of("", {"namespace": each}, {}, ["1m"]) for each in namespaces]
+
+    async def cached(ask: Callable[[list[PageVisit]], Awaitable[T]]) -> T | SsGovernError:
+        visits = [PageVisit(site, call, each) for each in addresses[:_NAMESPACES_MAX]]
+        cache_key = ask, reach, call.who and call.who.credential
+        return await briefly(call, cache_key, partial(ask, visits))
+
+    async with TaskGroup() as tasks:
+        firing = tasks.create_task(_firing(site, call))
+        judging = tasks.create_task(cached(_troubles))
+        listing = tasks.create_task(cached(_changes))
+    alarms, troubles, changes = firing.result(), judging.result(), listing.result()
+
+    bad: list[str] = []
+    notes: list[str] = []
+
+    def reason(into: list[str], key: str, names: Sequence[str]) -> None:
+        more = f" +{len(names) - _NAMED}" * (len(names) > _NAMED)
+        if names:
+            into.append(
+                renderer.say(f"telemetry_why_{key}", names=", ".join(names[:_NAMED]) + more)
+            )
+
+    has_collector = not (isinstance(troubles, SsGovernError) and troubles.message == NO_COLLECTOR)
+    is_known = not isinstance(alarms, SsGovernError), not isinstance(troubles, SsGovernError)
+    if isinstance(alarms, SsGovernError):
+        reason(notes, "unknown_alarms", [renderer.fault(alarms)])
+        alarms = []
+    if isinstance(troubles, SsGovernError):
+        troubles = Troubles([], [renderer.fault(troubles)] * has_collector)
+    if isinstance(changes, SsGovernError):
+        changes = SystemChanges(changes=[], missing=[renderer.fault(changes)])
+    is_critical = any(each.level == "critical" and not each.silenced for each in alarms)
+    reason(
+        bad if is_critical else notes,
+        "firing",
+        [f"{e.name} ({_named(e.namespace, e.service)})" for e in alarms],
+    )
+    for into, condition in ((bad, "failing"), (notes, "slow")):
+        names = [
+            _named(e.at.namespace, e.service.calls.service)
+            for e in troubles.found
+            if e.service.condition == condition
+        ]
+        reason(into, condition, names)
+    reason(notes, "unknown_calls", troubles.missing)
+
+    newest = next((each.namespace for each in changes.changes), "")
+    html = renderer.piece(
+        "telemetry_overview",
+        renderer.piece(
+            "telemetry_firing", alarms, AlarmWords(renderer.language), _SHOWN, is_known[0]
+        ),
+        renderer.piece(
+            "telemetry_troubles",
+            troubles.found,
+            _SHOWN,
+            is_known[1],
+            has_collector,
+            namespaces[_NAMESPACES_MAX:],
+        ),
+        changes,
+        is_granted(call, "config-publish"),
+        url(CHANGES, ns=newest),
+    )
+    return OverviewPart(html, bad, notes)
