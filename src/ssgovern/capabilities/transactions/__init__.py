@@ -7,7 +7,11 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
+    import ssgovern.capabilities.transactions.commands
+    import ssgovern.capabilities.transactions.console
+    import ssgovern.capabilities.transactions.http
     import ssgovern.capabilities.transactions.log
+    import ssgovern.capabilities.transactions.metrics
     import ssgovern.capabilities.transactions.native
     import ssgovern.capabilities.transactions.service
     import ssgovern.capabilities.transactions.simulated
@@ -34,6 +38,15 @@ def _describe() -> Capability[here.service.TransactionService, None]:
         service=lambda: here.service.TransactionService,
         run=lambda: here.service.run,
         operations=lambda: here.native.OPERATIONS,
+        http=lambda: here.http.OPERATIONS,
+        console=lambda: here.console.CONSOLE,
+        metrics=lambda: here.metrics.families,
+        commands={
+            "transactions": (
+                lambda: here.commands.transactions,
+                "List distributed transactions, and resolve stuck ones.",
+            ),
+        },
         simulated=lambda: here.simulated.JUDGED,
     )
 

@@ -7,8 +7,9 @@ may or may not have taken effect, and may be repeated.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from google.protobuf.message import Message
 
@@ -186,6 +187,39 @@ class Coordinator:
             namespace=self.namespace, id=transaction_id, action=action, number=number
         )
         return await self._about(transaction_id, "intervene", request, pb.Status)
+
+    async def show(self, transaction_id: str) -> pb.Seen:
+        """Return a transaction with its payloads and locks. Raises NotFoundError."""
+        request = pb.StatusRequest(namespace=self.namespace, id=transaction_id)
+        return await self._about(transaction_id, "show", request, pb.Seen)
+
+    async def listings(
+        self,
+        operation: Literal["list", "locks", "count_stuck"],
+        *,
+        text: str = "",
+        only_stuck: bool = False,
+        limit: int = 0,
+    ) -> list[pb.Listing]:
+        """Return the listing of each primary. Raises unless all shards are covered."""
+        return await self.client.ask_for_all(
+            operation,
+            lambda _token, shards: pb.ListRequest(
+                namespace=self.namespace,
+                shards=shards,
+                text=text,
+                only_stuck=only_stuck,
+                limit=limit,
+            ),
+            pb.Listing,
+            lambda listing: (listing,),
+            lambda _listing: route_to(ShardId(0)),
+            timeout=self._timeout_s,
+        )
+
+    async def count_stuck(self) -> Counter[str]:
+        """Count the stuck transactions by initiator."""
+        return sum((Counter(each.stuck) for each in await self.listings("count_stuck")), Counter())
 
     async def _about(
         self, name: str, operation: str, request: Message, answer: type[M], wait_ms: int = 0

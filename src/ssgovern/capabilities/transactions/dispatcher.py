@@ -7,9 +7,9 @@ a worker, or paused after a failure.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
-from typing import NamedTuple
 
 from ssgovern.capabilities.transactions import limits, progress
 from ssgovern.capabilities.transactions.timers import Timers
@@ -20,14 +20,6 @@ WorkerId = tuple[bytes, int]
 _Route = tuple[str, str, str, str]
 """Workers that may get an order: a namespace, a resource, and a level with its name."""
 _PROCESS, _APPLICATION, _ANY = "process", "application", "any"
-
-
-class Attempts(NamedTuple):
-    """What the primary knows of the attempts to carry out an order."""
-
-    failures: int
-    last_error: str
-    has_worker: bool
 
 
 class _Order:
@@ -62,7 +54,7 @@ class Dispatcher:
     """The orders of all shards that one node leads. Times are monotonic."""
 
     def __init__(self) -> None:
-        self._orders: dict[str, dict[tuple[int, int], _Order]] = {}
+        self._orders: dict[str, dict[tuple[pb.OrderKind, int], _Order]] = {}
         """By transaction, then by kind and branch."""
         self._workers: dict[WorkerId, _Worker] = {}
         self._serving: dict[_Route, dict[_Worker, None]] = {}
@@ -87,7 +79,7 @@ class Dispatcher:
     def follow(self, key: str, transaction: pb.Transaction) -> bool:
         """Bring a transaction's orders up to date; return whether any is due."""
         before = self._orders.pop(key, None) or {}
-        now: dict[tuple[int, int], _Order] = {}
+        now: dict[tuple[pb.OrderKind, int], _Order] = {}
         for kind, branch in progress.due(transaction):
             name = kind, branch.number
             order = before.pop(name, None)
@@ -109,16 +101,19 @@ class Dispatcher:
         for order in self._orders.pop(key, {}).values():
             self._withdraw(order)
 
-    def attempts(self, key: str) -> dict[int, Attempts]:
-        """Describe a transaction's due orders, by branch."""
-        return {
-            number: Attempts(
-                order.failures,
-                order.last_error,
-                order.worker is not None or any(each in self._serving for each in order.routes),
+    def attempts(self, key: str) -> list[pb.DueOrder]:
+        """Describe a transaction's due orders."""
+        return [
+            pb.DueOrder(
+                number=number,
+                kind=kind,
+                failures=order.failures,
+                last_error=order.last_error,
+                has_worker=order.worker is not None
+                or not self._serving.keys().isdisjoint(order.routes),
             )
-            for (_, number), order in self._orders.get(key, {}).items()
-        }
+            for (kind, number), order in self._orders.get(key, {}).items()
+        ]
 
     # --- workers ---------------------------------------------------------------------------
 
@@ -127,13 +122,10 @@ class Dispatcher:
         worker = self._workers.get(worker_id)
         return None if worker is None else worker.offers
 
-    def served(self) -> dict[tuple[str, str], int]:
-        """Return how many processes serve each namespace and resource."""
-        counts: dict[tuple[str, str], int] = {}
-        for route in self._serving:
-            if route[2] == _PROCESS:
-                counts[route[:2]] = counts.get(route[:2], 0) + 1
-        return counts
+    def served(self, namespace: str) -> Counter[str]:
+        """Return how many processes serve each resource of a namespace."""
+        routes = (each for each in self._serving if each[0] == namespace)
+        return Counter(resource for _, resource, level, _ in routes if level == _PROCESS)
 
     def on_offers(self, worker_id: WorkerId, encoded: bytes, offers: Iterable[pb.Offer]) -> None:
         """Set what a worker serves. A new offer ends the pauses of its resource's orders."""

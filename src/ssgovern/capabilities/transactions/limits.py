@@ -44,6 +44,7 @@ OFFERS_MAX = 20_000
 ORDERS_PER_TAKE_MAX = 256
 TAKE_BYTES_MAX = 1 << 20
 ANSWERS_MAX = 256
+LISTED_MAX = 1_000
 TICK_MS = 250
 WORK_PER_TURN_MAX = 2_000
-"""The transactions that one turn of the event loop takes over, times out or lists."""
+"""The transactions that one turn of the event loop takes over or times out."""

@@ -37,7 +37,8 @@ class Transactions(Part):
         super().__init__()
         self.unfinished: dict[str, bytes] = {}
         self.unfinished_bytes = 0
-        self.stuck: dict[str, None] = {}
+        self.stuck: dict[str, str] = {}
+        """The initiator of each stuck transaction."""
         self.locks: dict[tuple[str, str], dict[str, str]] = {}
         """For each namespace and resource, the id of each locked row's holder."""
         self.ended_xids, self.ended_ids = Outcomes(), Outcomes()
@@ -286,7 +287,7 @@ class Transactions(Part):
         self.unfinished_bytes += len(encoded) - len(self.unfinished.get(key, b""))
         self.unfinished[key] = encoded
         if transaction.stuck:
-            self.stuck[key] = None
+            self.stuck[key] = transaction.initiator
         elif self.stuck:
             self.stuck.pop(key, None)
         if self.on_change is not None:

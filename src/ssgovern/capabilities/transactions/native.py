@@ -1,4 +1,4 @@
-"""The native operations of initiators, participants and workers, and the rights that they need.
+"""The native operations of transactions, and the rights that they need.
 
 `transactions-serve` is granted by resource; the other rights are granted for a whole namespace.
 Every operation may be repeated.
@@ -11,9 +11,10 @@ from functools import partial
 from typing import Any
 
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.capabilities.transactions import limits, progress, validation
+from ssgovern.capabilities.transactions import inspecting, limits, progress, validation
 from ssgovern.capabilities.transactions.ids import (
     BEGIN,
+    READ,
     SERVE,
     SETTLE,
     key_of,
@@ -21,7 +22,7 @@ from ssgovern.capabilities.transactions.ids import (
     shard_of_id,
 )
 from ssgovern.capabilities.transactions.service import TransactionService
-from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
 from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import decode
@@ -263,32 +264,10 @@ def _finish(call: NativeRequest[pb.FinishRequest]) -> None:
     call.reply(pb.FinishResponse())
 
 
-# --- operators ---------------------------------------------------------------------------------
+# --- rights ------------------------------------------------------------------------------------
 
 
-def _intervene(call: NativeRequest[pb.InterveneRequest]) -> None:
-    service: TransactionService = call.service
-    request = call.request
-    validation.check_id(request.namespace, request.id)
-    if request.action not in request.Action.values():
-        raise InvalidArgumentError(f"action {request.action} is not known here", field="action")
-    shard = shard_of_id(request.namespace, request.id)
-    action, target = (
-        request.Action.Name(request.action).lower(),
-        f"{request.namespace}/{request.id}",
-    )
-
-    def answer(_proposal: Proposal, outcome: Outcome) -> bytes:
-        if request.action == request.RETRY:
-            service.start_afresh(shard, key_of(request.namespace, request.id))
-        call.note(target, action=action, detail=f"branch {request.number}" * (request.number > 0))
-        return outcome.encoded
-
-    propose = partial(service.propose, shard, pb.Entry(intervene=request))
-    call.propose(propose, answer, target, action=action)
-
-
-def whole_namespace(request: Any) -> model_pb2.ServiceKey:
+def _namespace(request: Any) -> model_pb2.ServiceKey:
     """Return the key that only a grant for all of the request's namespace matches."""
     return model_pb2.ServiceKey(namespace=request.namespace, group=DEFAULT_GROUP, service="*")
 
@@ -301,13 +280,18 @@ def _resource(
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "begin": NativeOperation(pb.BeginRequest, _begin, BEGIN, whole_namespace),
-    "decide": NativeOperation(pb.DecideRequest, _decide, BEGIN, whole_namespace),
+    "begin": NativeOperation(pb.BeginRequest, _begin, BEGIN, _namespace),
+    "decide": NativeOperation(pb.DecideRequest, _decide, BEGIN, _namespace),
     "status": NativeOperation(pb.StatusRequest, _status, ""),
     "join": NativeOperation(pb.JoinRequest, _join, SERVE, _resource),
     "report": NativeOperation(pb.ReportRequest, _report, SERVE, _resource),
     "check_locks": NativeOperation(pb.CheckLocksRequest, _check_locks, SERVE, _resource),
     "take": NativeOperation(pb.TakeRequest, _take, SERVE),
     "finish": NativeOperation(pb.FinishRequest, _finish, SERVE),
-    "intervene": NativeOperation(pb.InterveneRequest, _intervene, SETTLE, whole_namespace),
+    "intervene": NativeOperation(pb.InterveneRequest, inspecting.intervene, SETTLE, _namespace),
+    "show": NativeOperation(pb.StatusRequest, inspecting.show, READ, _namespace),
+    "list": NativeOperation(pb.ListRequest, inspecting.list_transactions, READ, _namespace),
+    "locks": NativeOperation(pb.ListRequest, inspecting.list_locks, READ, _namespace),
+    # For the collector that evaluates alarms, which must not see payloads.
+    "count_stuck": NativeOperation(pb.ListRequest, inspecting.count_stuck, "read", _namespace),
 }

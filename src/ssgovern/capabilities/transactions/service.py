@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
@@ -117,6 +117,15 @@ class TransactionService:
         """Return a shard's transactions. Raises unless this node may answer as its primary."""
         self._registry.placement.check_read(shard, replica_too=False)
         return self.led.get(shard) or self._lead(shard)
+
+    def parts(self, shards: Iterable[ShardId]) -> list[Transactions]:
+        """Return the transactions of those shards that have any. Raises as `part` does."""
+        found = []
+        for shard in shards:
+            self._registry.placement.check_read(shard, replica_too=False)
+            if shard in self.led:
+                found.append(self.led[shard])
+        return found
 
     # --- requests --------------------------------------------------------------------------
 
@@ -340,7 +349,7 @@ class TransactionService:
 
     def obstacle(self, key: str, transaction: pb.Transaction) -> str:
         """Say why a transaction's due orders have not been carried out, if that is known."""
-        attempts = self.dispatcher.attempts(key)
+        attempts = {each.number: each for each in self.dispatcher.attempts(key)}
         for _, branch in progress.due(transaction):
             if (tried := attempts.get(branch.number)) is None:
                 continue

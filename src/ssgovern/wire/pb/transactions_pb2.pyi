@@ -418,6 +418,81 @@ class InterveneRequest(_message.Message):
     number: int
     def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., action: _Optional[_Union[InterveneRequest.Action, str]] = ..., number: _Optional[int] = ...) -> None: ...
 
+class ListRequest(_message.Message):
+    __slots__ = ("namespace", "shards", "text", "only_stuck", "limit")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    ONLY_STUCK_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    shards: bytes
+    text: str
+    only_stuck: bool
+    limit: int
+    def __init__(self, namespace: _Optional[str] = ..., shards: _Optional[bytes] = ..., text: _Optional[str] = ..., only_stuck: _Optional[bool] = ..., limit: _Optional[int] = ...) -> None: ...
+
+class DueOrder(_message.Message):
+    __slots__ = ("number", "kind", "failures", "last_error", "has_worker")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
+    HAS_WORKER_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    kind: OrderKind
+    failures: int
+    last_error: str
+    has_worker: bool
+    def __init__(self, number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., failures: _Optional[int] = ..., last_error: _Optional[str] = ..., has_worker: _Optional[bool] = ...) -> None: ...
+
+class Seen(_message.Message):
+    __slots__ = ("status", "transaction", "branches", "obstacle", "due")
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTION_FIELD_NUMBER: _ClassVar[int]
+    BRANCHES_FIELD_NUMBER: _ClassVar[int]
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    DUE_FIELD_NUMBER: _ClassVar[int]
+    status: Status
+    transaction: Transaction
+    branches: int
+    obstacle: str
+    due: _containers.RepeatedCompositeFieldContainer[DueOrder]
+    def __init__(self, status: _Optional[_Union[Status, _Mapping]] = ..., transaction: _Optional[_Union[Transaction, _Mapping]] = ..., branches: _Optional[int] = ..., obstacle: _Optional[str] = ..., due: _Optional[_Iterable[_Union[DueOrder, _Mapping]]] = ...) -> None: ...
+
+class ResourceUse(_message.Message):
+    __slots__ = ("resource", "workers", "locks")
+    RESOURCE_FIELD_NUMBER: _ClassVar[int]
+    WORKERS_FIELD_NUMBER: _ClassVar[int]
+    LOCKS_FIELD_NUMBER: _ClassVar[int]
+    resource: str
+    workers: int
+    locks: int
+    def __init__(self, resource: _Optional[str] = ..., workers: _Optional[int] = ..., locks: _Optional[int] = ...) -> None: ...
+
+class Listing(_message.Message):
+    __slots__ = ("transactions", "locks", "resources", "total", "stuck", "next_page_token")
+    class StuckEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
+    LOCKS_FIELD_NUMBER: _ClassVar[int]
+    RESOURCES_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    STUCK_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    transactions: _containers.RepeatedCompositeFieldContainer[Seen]
+    locks: _containers.RepeatedCompositeFieldContainer[Lock]
+    resources: _containers.RepeatedCompositeFieldContainer[ResourceUse]
+    total: int
+    stuck: _containers.ScalarMap[str, int]
+    next_page_token: str
+    def __init__(self, transactions: _Optional[_Iterable[_Union[Seen, _Mapping]]] = ..., locks: _Optional[_Iterable[_Union[Lock, _Mapping]]] = ..., resources: _Optional[_Iterable[_Union[ResourceUse, _Mapping]]] = ..., total: _Optional[int] = ..., stuck: _Optional[_Mapping[str, int]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
 class Flag(_message.Message):
     __slots__ = ("namespace", "id", "stuck", "changed_ms")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]

@@ -1,0 +1,220 @@
+"""`transactions`: list transactions and row locks, and resolve those that are stuck."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from ssgovern.capabilities.transactions.limits import LISTED_MAX
+from ssgovern.cli.connection import connected
+from ssgovern.cli.options import Target, client_command, print_done
+from ssgovern.cli.output import Cell, counted, print_facts, print_json, print_table, visible
+from ssgovern.errors import NotFoundError, RevisionConflictError
+
+if TYPE_CHECKING:
+    from ssgovern.capabilities.transactions.bodies import TransactionStatus
+    from ssgovern.capabilities.transactions.operating import TransactionOperator
+
+_HELP = """\b
+Examples:
+  ss-govern transactions list --stuck
+  ss-govern transactions show order-1042
+  ss-govern transactions locks accounts:7
+  ss-govern transactions retry order-1042
+  ss-govern transactions settle order-1042 --branch 2
+\b
+A transaction is stuck if a worker says that an order can never succeed, after five minutes
+without progress, or after a restore. Mend the cause and retry it, or do the branch's work by hand
+and settle it.
+"""
+_PAYLOAD_CHARS_MAX = 200
+
+_limit = click.option(
+    "--limit",
+    type=click.IntRange(1, LISTED_MAX),
+    default=100,
+    show_default=True,
+    help="The most to list.",
+)
+_id = click.argument("id_", metavar="ID")
+
+
+@click.group(epilog=_HELP)
+def transactions() -> None:
+    """List distributed transactions, and resolve stuck ones."""
+
+
+@asynccontextmanager
+async def _operating(target: Target) -> AsyncIterator[TransactionOperator]:
+    # Import here, so that `--help` does not load pydantic.
+    from ssgovern.capabilities.transactions.operating import TransactionOperator
+
+    async with connected(target) as registry:
+        yield TransactionOperator(registry)
+
+
+def _time(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms / 1000).astimezone():%Y-%m-%d %H:%M:%S}"
+
+
+def _state(status: TransactionStatus) -> Cell:
+    return Cell(f"{status.state}, stuck", "bad") if status.stuck else Cell(status.state)
+
+
+def _note_count(listed: int, total: int, noun: str) -> None:
+    more = f"; {listed} are listed: raise --limit, or give a TEXT" * (listed < total)
+    click.echo(f"{counted(total, noun)}{more}", err=True)
+
+
+@transactions.command("list")
+@click.argument("text", default="")
+@click.option("--stuck", is_flag=True, help="Only those that are stuck.")
+@_limit
+@client_command
+async def list_(target: Target, /, text: str, stuck: bool, limit: int) -> None:
+    """List unfinished transactions: the stuck ones first, then the oldest.
+
+    TEXT selects those that contain it, in an id, name, resource, row, payload or trace id.
+    """
+    async with _operating(target) as operator:
+        found = await operator.unfinished(text, limit, only_stuck=stuck)
+    if target.json:
+        print_json(found.model_dump())
+        return
+    rows = [
+        (e.id, _state(e), e.pattern, e.name, e.initiator, _time(e.began_ms), e.problem)
+        for e in found.transactions
+    ]
+    if rows:
+        print_table(("ID", "STATE", "PATTERN", "NAME", "INITIATOR", "BEGAN", "PROBLEM"), rows)
+    _note_count(len(rows), found.total, f"{'stuck' if stuck else 'unfinished'} transaction")
+
+
+@transactions.command()
+@_id
+@client_command
+async def show(target: Target, /, id_: str) -> None:
+    """Show a transaction with its branches, or the outcome of one that has ended."""
+    async with _operating(target) as operator:
+        found = await operator.show(id_)
+    if target.json:
+        print_json(found.model_dump())
+        return
+    status = found.status
+    facts: dict[str, str | Cell] = {"id": status.id, "state": _state(status)}
+    facts |= {"decided by": status.cause, "reason": status.reason}
+    if one := found.unfinished:
+        facts |= {"problem": one.problem, "pattern": one.pattern, "name": one.name}
+        facts |= {"initiator": one.initiator, "began": _time(one.began_ms)}
+        facts |= {"deadline": _time(one.deadline_ms), "trace": one.trace_id}
+    print_facts({name: value for name, value in facts.items() if value})
+    for each in found.branches:
+        click.echo()
+        is_cut = len(each.payload) > _PAYLOAD_CHARS_MAX
+        failures = f", failed {counted(each.failures, 'time')}" * (each.failures > 0)
+        facts = {
+            "branch": Cell(each.number, "strong"),
+            "resource": f"{each.resource} ({each.mode})",
+            "state": each.state + f"; {each.order} is due{failures}" * bool(each.order),
+            "problem": each.problem and Cell(each.problem, "bad"),
+            "joined by": f"{each.application} {each.process}".strip(),
+            "locks": ", ".join(each.rows[:10]) + f", … ({len(each.rows)})" * (len(each.rows) > 10),
+            "payload": each.payload[:_PAYLOAD_CHARS_MAX] + "… (--json shows all)" * is_cut,
+        }
+        print_facts({name: value for name, value in facts.items() if value})
+
+
+@transactions.command()
+@click.argument("text", default="")
+@_limit
+@client_command
+async def locks(target: Target, /, text: str, limit: int) -> None:
+    """List locked rows with their holders. TEXT selects by resource, row or holder."""
+    async with _operating(target) as operator:
+        found = await operator.locks(text, limit)
+    if target.json:
+        print_json(found.model_dump())
+        return
+    rows = [(each.resource, each.row, each.holder, each.holder_state) for each in found.locks]
+    if rows:
+        print_table(("RESOURCE", "ROW", "HOLDER", "STATE"), rows)
+    _note_count(len(rows), found.total, "locked row")
+
+
+async def _intervene(target: Target, id_: str, action: str, branch: str = "") -> None:
+    async with _operating(target) as operator:
+        status = await operator.intervene(id_, action, branch)
+    if target.json:
+        print_json(status.model_dump())
+    else:
+        advice = ", and still stuck: retry it, or settle its branches" * status.stuck
+        click.echo(visible(f"{status.id} is {status.state}{advice}"))
+
+
+@transactions.command()
+@click.argument("id_", metavar="[ID]", required=False)
+@click.option("--all", "every", is_flag=True, help="Every stuck transaction of the namespace.")
+@client_command
+async def retry(target: Target, /, id_: str | None, every: bool) -> None:
+    """Send a transaction's orders again now. This also releases one that a restore holds."""
+    if every == (id_ is not None):
+        raise click.UsageError("give either an ID or --all")
+    if id_ is not None:
+        await _intervene(target, id_, "retry")
+        return
+    async with _operating(target) as operator:
+        count, is_complete = await _retry_all(operator)
+    print_done(target, f"retried {counted(count, 'transaction')}")
+    if not is_complete:
+        raise click.ClickException(
+            "they got stuck again so fast that others were not reached: mend their cause first"
+        )
+
+
+async def _retry_all(operator: TransactionOperator) -> tuple[int, bool]:
+    """Retry each stuck transaction once; return their number, and whether that was all."""
+    seen: set[str] = set()
+    count = 0
+    while True:
+        found = await operator.unfinished("", LISTED_MAX, only_stuck=True)
+        fresh = [each.id for each in found.transactions if each.id not in seen]
+        if not fresh:
+            return count, found.total <= LISTED_MAX
+        seen.update(fresh)
+        for id_ in fresh:
+            try:
+                await operator.intervene(id_, "retry")
+            except (NotFoundError, RevisionConflictError):
+                # It has ended since it was listed.
+                continue
+            count += 1
+
+
+@transactions.command()
+@_id
+@client_command
+async def abort(target: Target, /, id_: str) -> None:
+    """Undo an open transaction. A commit is never reversed.
+
+    An aborted message is dropped, even if its initiator has committed.
+    """
+    await _intervene(target, id_, "abort")
+
+
+@transactions.command()
+@_id
+@click.option(
+    "--branch", required=True, metavar="NUMBER|all", help="As `transactions show` lists it."
+)
+@client_command
+async def settle(target: Target, /, id_: str, branch: str) -> None:
+    """Mark a branch as handled by hand, so that it gets no more orders.
+
+    First do what its order would have done. Once no branch remains, the transaction ends as it
+    was decided, and its locks are freed.
+    """
+    await _intervene(target, id_, "settle", branch)

@@ -1,0 +1,30 @@
+"""The pages of transactions in the console."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.capabilities.transactions.console.texts import TEXTS
+from ssgovern.capability import LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.transactions.console.pages
+
+    here = ssgovern.capabilities.transactions.console
+else:
+    here = LazyModule(__name__)
+
+_API = "/api/v1/namespaces/{namespace}/transactions"
+
+CONSOLE = ConsoleExtension(
+    "transactions",
+    pages=lambda: here.pages.add,
+    texts=TEXTS,
+    package=__name__,
+    template_globals=lambda: here.pages.template_globals,
+    audit_routes=(
+        ("post", "/do/transactions/{namespace}/{name}/{action}", "{action}_transactions"),
+        ("post", f"{_API}/{{name}}/{{action}}", "{action}_transactions"),
+    ),
+)

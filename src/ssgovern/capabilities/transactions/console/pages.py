@@ -1,0 +1,114 @@
+"""The list of transactions and locks, the page of one transaction, and an operator's actions."""
+
+from __future__ import annotations
+
+from functools import partial
+from urllib.parse import urlencode
+
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, table_query_of
+from ssgovern.api.http.console.rendering import Renderer, View, part
+from ssgovern.api.http.console.site import Page, Site, action_response
+from ssgovern.api.http.request import note_changed
+from ssgovern.capabilities.transactions.console.texts import problem_text
+from ssgovern.capabilities.transactions.ids import READ, SETTLE
+from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+
+_ONE = "/transactions/{namespace}/{transaction}"
+
+
+def add(site: Site) -> None:
+    """Add the pages to a console."""
+    site.page("/transactions", Page("transactions", partial(_listing, site), _filters))
+    one = Page("transactions_one", partial(_one, site), _names, menu="transactions")
+    site.page(_ONE, one)
+    site.on("POST", f"/do{_ONE}/{{action}}", partial(_intervene, site))
+
+
+def template_globals(renderer: Renderer) -> dict[str, object]:
+    """Return the functions that the templates call."""
+    return {
+        "transactions_url": lambda namespace, name: f"/transactions/{part(namespace)}/{part(name)}",
+        "transactions_traces": _traces_url,
+        "transactions_problem": partial(problem_text, renderer.say),
+    }
+
+
+def _traces_url(namespace: str, transaction_id: str, trace_id: str) -> str:
+    if trace_id:
+        return f"/telemetry/traces/{trace_id}?{urlencode({'ns': namespace})}"
+    phrase = '"' + transaction_id.replace('"', " ") + '"'
+    return f"/telemetry/traces?{urlencode({'ns': namespace, 'range': '24h', 'q': phrase})}"
+
+
+def _namespace(call: ConsoleCall) -> str:
+    return call.names.get("namespace") or table_query_of(call).ns.strip() or DEFAULT_NAMESPACE
+
+
+def _filters(call: ConsoleCall) -> dict[str, object]:
+    return {"filters": table_query_of(call), "ns": _namespace(call)}
+
+
+def _names(call: ConsoleCall) -> dict[str, object]:
+    return {"ns": _namespace(call), "transaction_id": call.names["transaction"]}
+
+
+async def _operator(site: Site, call: ConsoleCall, right: str) -> TransactionOperator:
+    return await TransactionOperator.for_caller(
+        site.backend.cluster_client,
+        site.access,
+        call.who,
+        right,
+        _namespace(call),
+        limits.CONSOLE_TIMEOUT_MS,
+    )
+
+
+async def _listing(site: Site, call: ConsoleCall) -> View:
+    operator, namespace = await _operator(site, call, READ), _namespace(call)
+    filters, renderer, view = table_query_of(call), call.renderer, View()
+    text, most = filters.q.strip(), limits.CONSOLE_PAGE
+    found = await call.queries.fetch(
+        ("transactions", namespace, text, filters.attention),
+        lambda: operator.unfinished(text, most, only_stuck=filters.attention),
+    )
+    locks = await call.queries.fetch(
+        ("row locks", namespace, text), lambda: operator.locks(text, most)
+    )
+    for name, answer in (("table", found), ("locks", locks), ("resources", found)):
+        if isinstance(answer, SsGovernError):
+            fault = "" if name == "resources" else renderer.fault(answer)
+            piece = renderer.piece("transactions_fault", f"tx-{name}", fault)
+        else:
+            piece = renderer.piece(f"transactions_{name}", namespace, answer, text)
+        view.pieces[f"tx-{name}"] = piece
+    return view
+
+
+async def _one(site: Site, call: ConsoleCall) -> View:
+    operator, namespace = await _operator(site, call, READ), _namespace(call)
+    name, renderer = call.names["transaction"], call.renderer
+    found = await call.queries.fetch(("transaction", namespace, name), lambda: operator.show(name))
+    if isinstance(found, NotFoundError):
+        piece = renderer.piece("transactions_unknown", namespace, name)
+    elif isinstance(found, SsGovernError):
+        piece = renderer.piece("transactions_fault", "tx-one", renderer.fault(found))
+    else:
+        everything = ServiceKey(namespace, DEFAULT_GROUP, "*")
+        may_settle = site.access is None or site.access.allows(call.who, SETTLE, everything)
+        piece = renderer.piece("transactions_detail", namespace, found, may_settle)
+    return View({"tx-one": piece})
+
+
+async def _intervene(site: Site, call: ConsoleCall) -> Response:
+    operator, say = await _operator(site, call, SETTLE), call.renderer.say
+    action, branch = call.names["action"], call.query.get("branch", "")
+    status = await operator.intervene(call.names["transaction"], action, branch)
+    if action == "settle":
+        note_changed(call.scope, [(f"branch {branch}", "", "settled")])
+    state = say(f"transactions_state_{status.state}")
+    return action_response(say("transactions_did", id=status.id, state=state))

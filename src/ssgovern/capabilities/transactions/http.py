@@ -1,0 +1,131 @@
+"""The HTTP API operations of transactions."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from pydantic import Field
+
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
+from ssgovern.api.http.parameters import Query
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.capabilities.transactions import bodies, limits
+from ssgovern.capabilities.transactions.ids import READ, SETTLE
+from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.errors import ErrorCode
+from ssgovern.limits import HTTP_FORWARD_MS
+
+_NAMESPACE = f"{PREFIX}/namespaces/{{namespace}}"
+_ONE = f"{_NAMESPACE}/transactions/{{transaction}}"
+
+
+class RowLocksQuery(Query):
+    """Selects row locks."""
+
+    q: str = Field(default="", max_length=512, description="only those that contain this text")
+    limit: int = Field(default=100, ge=1, le=limits.LISTED_MAX, description="the most to list")
+
+
+class TransactionsQuery(RowLocksQuery):
+    """Selects unfinished transactions."""
+
+    stuck: bool = Field(default=False, description="only those that are stuck")
+
+
+class SettleQuery(Query):
+    """Selects what to settle."""
+
+    branch: str = Field(max_length=20, description="a branch's number, or all")
+
+
+async def _operator(context: ApiContext, request: ApiRequest, right: str) -> TransactionOperator:
+    return await TransactionOperator.for_caller(
+        context.backend.cluster_client,
+        context.access,
+        request.scope.get(WHO),
+        right,
+        request.path["namespace"],
+        HTTP_FORWARD_MS,
+    )
+
+
+async def _list(context: ApiContext, request: ApiRequest) -> Answer:
+    query, operator = request.query, await _operator(context, request, READ)
+    assert isinstance(query, TransactionsQuery), "parsed as the operation declares"
+    return Answer(await operator.unfinished(query.q, query.limit, only_stuck=query.stuck))
+
+
+async def _locks(context: ApiContext, request: ApiRequest) -> Answer:
+    query, operator = request.query, await _operator(context, request, READ)
+    assert isinstance(query, RowLocksQuery), "parsed as the operation declares"
+    return Answer(await operator.locks(query.q, query.limit))
+
+
+async def _show(context: ApiContext, request: ApiRequest) -> Answer:
+    operator = await _operator(context, request, READ)
+    return Answer(await operator.show(request.path["transaction"]))
+
+
+async def _intervene(action: str, context: ApiContext, request: ApiRequest) -> Answer:
+    operator = await _operator(context, request, SETTLE)
+    branch = request.query.branch if isinstance(request.query, SettleQuery) else ""
+    status = await operator.intervene(request.path["transaction"], action, branch)
+    if branch:
+        note_changed(request.scope, [(f"branch {branch}", "", "settled")])
+    return Answer(status)
+
+
+def _intervention(action: str, summary: str, query: type[Query] = Query) -> Operation:
+    return Operation(
+        f"{action}Transaction",
+        f"{_ONE}/{action}",
+        summary,
+        bodies.TransactionStatus,
+        partial(_intervene, action),
+        query,
+        (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT, ErrorCode.UNSUPPORTED_TYPE),
+        method="POST",
+        action=SETTLE,
+        anywhere=True,
+    )
+
+
+OPERATIONS = (
+    Operation(
+        "listTransactions",
+        f"{_NAMESPACE}/transactions",
+        "The unfinished transactions, and the resources in use",
+        bodies.TransactionList,
+        _list,
+        TransactionsQuery,
+        (*FORWARDED, ErrorCode.UNSUPPORTED_TYPE),
+        action=READ,
+        anywhere=True,
+    ),
+    Operation(
+        "getTransaction",
+        _ONE,
+        "A transaction with its branches, or its outcome",
+        bodies.TransactionDetail,
+        _show,
+        errors=(*FORWARDED, ErrorCode.NOT_FOUND, ErrorCode.UNSUPPORTED_TYPE),
+        action=READ,
+        anywhere=True,
+    ),
+    Operation(
+        "listRowLocks",
+        f"{_NAMESPACE}/row-locks",
+        "The rows that transactions have locked",
+        bodies.RowLockList,
+        _locks,
+        RowLocksQuery,
+        (*FORWARDED, ErrorCode.UNSUPPORTED_TYPE),
+        action=READ,
+        anywhere=True,
+    ),
+    _intervention("retry", "Send a transaction's orders again now"),
+    _intervention("abort", "Undo an open transaction"),
+    _intervention("settle", "Mark a branch as handled by hand", SettleQuery),
+)

@@ -1,0 +1,174 @@
+"""An operator's view of one namespace, for the commands, the HTTP API and the console.
+
+It acts with the rights of its client. A node's cluster client has all, so `for_caller` checks.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capabilities.transactions import bodies, progress
+from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.ids import TRANSACTIONS
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP, check_name
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+if TYPE_CHECKING:
+    from ssgovern.api.cluster_client import ClusterClient
+    from ssgovern.client.registry import Registry
+    from ssgovern.service.access import Access, Principal
+
+_ACTIONS = {
+    "retry": pb.InterveneRequest.RETRY,
+    "abort": pb.InterveneRequest.ABORT,
+    "settle": pb.InterveneRequest.SETTLE,
+}
+ALL_BRANCHES = "all"
+
+
+class TransactionOperator:
+    """Lists, shows and resolves transactions. Methods raise `SsGovernError`s."""
+
+    def __init__(self, registry: Registry, timeout_s: float | None = None) -> None:
+        self._coordinator = Coordinator(registry.capability(TRANSACTIONS), timeout=timeout_s)
+
+    @classmethod
+    async def for_caller(
+        cls,
+        cluster_client: ClusterClient,
+        access: Access | None,
+        principal: Principal | None,
+        right: str,
+        namespace: str,
+        timeout_ms: int,
+    ) -> TransactionOperator:
+        """Act for a caller of a node's port. Raises unless it has the right in the namespace."""
+        check_name("namespace", namespace)
+        if access is not None:
+            access.check(principal, right, namespace, DEFAULT_GROUP, "*")
+        return cls(await cluster_client.registry(namespace), timeout_ms / 1000)
+
+    async def unfinished(
+        self, text: str, limit: int, *, only_stuck: bool
+    ) -> bodies.TransactionList:
+        """List the unfinished transactions that contain a text."""
+        found = await self._coordinator.listings(
+            "list", text=text, only_stuck=only_stuck, limit=limit
+        )
+        seen = [each for listing in found for each in listing.transactions]
+        seen.sort(
+            key=lambda each: (not each.status.stuck, each.transaction.began_ms, each.status.id)
+        )
+        resources: dict[str, tuple[int, int]] = {}
+        for use in (each for listing in found for each in listing.resources):
+            workers, locks = resources.get(use.resource, (0, 0))
+            # Every worker asks every node.
+            resources[use.resource] = max(workers, use.workers), locks + use.locks
+        return bodies.TransactionList(
+            transactions=list(map(_unfinished, seen[:limit])),
+            total=sum(each.total for each in found),
+            stuck=sum(sum(each.stuck.values()) for each in found),
+            resources=[
+                bodies.TransactionResource(name=name, workers=workers, locks=locks)
+                for name, (workers, locks) in sorted(resources.items())
+            ],
+        )
+
+    async def locks(self, text: str, limit: int) -> bodies.RowLockList:
+        """List the locks whose resource, row or holder contains a text."""
+        found = await self._coordinator.listings("locks", text=text, limit=limit)
+        locks = [each for listing in found for each in listing.locks]
+        locks.sort(key=lambda each: (each.resource, each.row))
+        return bodies.RowLockList(
+            locks=[
+                bodies.RowLock(
+                    resource=each.resource,
+                    row=each.row,
+                    holder=each.holder,
+                    holder_state=pb.State.Name(each.holder_state).lower(),
+                )
+                for each in locks[:limit]
+            ],
+            total=sum(each.total for each in found),
+        )
+
+    async def show(self, transaction_id: str) -> bodies.TransactionDetail:
+        """Return a transaction with its branches."""
+        seen = await self._coordinator.show(transaction_id)
+        transaction, due = seen.transaction, {each.number: each for each in seen.due}
+        is_decided = transaction.state != pb.OPEN
+        left = {each.number for each in progress.remaining(transaction) if is_decided}
+        return bodies.TransactionDetail(
+            status=_status(seen.status),
+            unfinished=_unfinished(seen) if seen.HasField("transaction") else None,
+            branches=[
+                _branch(each, due.get(each.number), can_settle=each.number in left)
+                for each in transaction.branches
+            ],
+        )
+
+    async def intervene(
+        self, transaction_id: str, action: str, branch: str = ""
+    ) -> bodies.TransactionStatus:
+        """Retry, abort or settle. To settle, `branch` is a branch's number or `ALL_BRANCHES`."""
+        if action not in _ACTIONS:
+            raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
+        number = 0
+        if action == "settle" and branch != ALL_BRANCHES:
+            number = (
+                int(branch) if branch.isascii() and branch.isdigit() and len(branch) < 20 else 0
+            )
+            if not number:
+                raise InvalidArgumentError(
+                    f"name the branch to settle by its number, or {ALL_BRANCHES!r}", field="branch"
+                )
+        return _status(await self._coordinator.intervene(transaction_id, _ACTIONS[action], number))
+
+
+def _status(status: pb.Status) -> bodies.TransactionStatus:
+    return bodies.TransactionStatus(
+        id=status.id,
+        state=pb.State.Name(status.state).lower(),
+        cause=pb.Cause.Name(status.cause).lower() if status.cause else "",
+        reason=status.reason,
+        stuck=status.stuck,
+    )
+
+
+def _unfinished(seen: pb.Seen) -> bodies.UnfinishedTransaction:
+    transaction = seen.transaction
+    return bodies.UnfinishedTransaction(
+        **dict(_status(seen.status)),
+        name=transaction.name,
+        initiator=transaction.initiator,
+        pattern=pb.Pattern.Name(transaction.pattern).lower(),
+        began_ms=transaction.began_ms,
+        deadline_ms=transaction.deadline_ms,
+        branch_count=seen.branches,
+        held=transaction.held,
+        problem=seen.obstacle or transaction.stuck,
+        trace_id=transaction.traceparent[3:35],
+    )
+
+
+def _branch(
+    branch: pb.Branch, due: pb.DueOrder | None, *, can_settle: bool
+) -> bodies.TransactionBranch:
+    problem = branch.failure
+    if due is not None:
+        problem = due.last_error if due.has_worker else f"no worker serves {branch.resource}"
+    return bodies.TransactionBranch(
+        number=str(branch.number),
+        resource=branch.resource,
+        mode=pb.Mode.Name(branch.mode) if branch.mode else "step",
+        state=pb.BranchState.Name(branch.state).removeprefix("BRANCH_").lower(),
+        application=branch.application,
+        process=branch.process,
+        payload=branch.payload.decode(errors="backslashreplace"),
+        rows=list(branch.rows),
+        order="" if due is None else pb.OrderKind.Name(due.kind).lower(),
+        failures=0 if due is None else due.failures,
+        problem=problem,
+        can_settle=can_settle,
+    )
