@@ -175,3 +175,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach node {{ $labels.peer }}"
           description: "If that node is up, check the network between the two."
+
+      - alert: SsGovernTransactionsStuck
+        expr: sum by (job) (ssgovern_transactions_stuck) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} transactions are stuck"
+          description: "Their rows stay locked. `ss-govern transactions list --stuck` says why."

@@ -81,8 +81,12 @@ class Part(Topics[Topic[Any]]):
         """Load one piece of a snapshot, as yielded by `Frozen.pieces`, into this part."""
         raise NotImplementedError
 
-    def on_backup_restored(self) -> None:
-        """Adjust a state that came from a backup. The original cluster may have moved on since."""
+    def on_backup_restored(self) -> int:
+        """Adjust a state that came from a backup. The original cluster may have moved on since.
+
+        Returns how many things are now held until an operator releases them.
+        """
+        return 0
 
 
 def is_known(capability: str) -> bool:

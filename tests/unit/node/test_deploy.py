@@ -23,6 +23,7 @@ DASHBOARD = ROOT / "deploy/grafana/ss-govern.json"
 SOURCES = [
     *sorted((ROOT / "src/ssgovern/node/metrics").glob("*.py")),
     ROOT / "src/ssgovern/node/http.py",
+    *sorted((ROOT / "src/ssgovern/capabilities").glob("*/metrics.py")),
 ]
 
 _MADE = re.compile(r'\b(gauge|counter|labelled|histogram|_of_shards)\(\s*"(\w+)"')

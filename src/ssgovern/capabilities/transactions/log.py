@@ -338,11 +338,12 @@ class Transactions(Part):
         self.ended_ids.restore(saved.ended_ids)
         self._reasons.update((each.key, each.text) for each in saved.reasons)
 
-    def on_backup_restored(self) -> None:
+    def on_backup_restored(self) -> int:
         for key, encoded in list(self.unfinished.items()):
             transaction = pb.Transaction.FromString(encoded)
             transaction.held, transaction.stuck = True, _RESTORED
             self._store(key, transaction)
+        return len(self.unfinished)
 
     def validate(self, now: int) -> None:
         super().validate(now)

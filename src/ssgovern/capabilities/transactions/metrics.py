@@ -14,22 +14,39 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 def families(service: TransactionService) -> Iterator[Metric]:
     """Yield the metric families."""
     parts = service.led.values()
-    locks = sum(len(each) for part in parts for each in part.locks.values())
-    for name, text, value in (
-        ("unfinished", "Unfinished transactions", sum(len(each.unfinished) for each in parts)),
-        ("unfinished_bytes", "Their size", sum(each.unfinished_bytes for each in parts)),
-        ("stuck", "Stuck transactions", sum(len(each.stuck) for each in parts)),
-        ("locks", "Locked rows", locks),
-    ):
-        yield GaugeMetricFamily(
-            f"ssgovern_transactions_{name}", f"{text} in shards led here", value
-        )
-    for name, text, value in (
-        ("orders", "Orders sent to workers", service.dispatcher.sent),
-        ("order_failures", "Orders that failed or got no answer", service.dispatcher.failed),
-        ("lock_conflicts", "Joins rejected for a locked row", service.lock_conflicts),
-    ):
-        yield CounterMetricFamily(f"ssgovern_transactions_{name}", text, value)
+    yield GaugeMetricFamily(
+        "ssgovern_transactions_unfinished",
+        "Unfinished transactions in the shards led here",
+        sum(len(each.unfinished) for each in parts),
+    )
+    yield GaugeMetricFamily(
+        "ssgovern_transactions_unfinished_bytes",
+        "Size of the unfinished transactions in the shards led here",
+        sum(each.unfinished_bytes for each in parts),
+    )
+    yield GaugeMetricFamily(
+        "ssgovern_transactions_stuck",
+        "Stuck transactions in the shards led here",
+        sum(len(each.stuck) for each in parts),
+    )
+    yield GaugeMetricFamily(
+        "ssgovern_transactions_locks",
+        "Locked rows in the shards led here",
+        sum(len(each) for part in parts for each in part.locks.values()),
+    )
+    yield CounterMetricFamily(
+        "ssgovern_transactions_orders", "Orders sent to workers", service.dispatcher.sent
+    )
+    yield CounterMetricFamily(
+        "ssgovern_transactions_order_failures",
+        "Orders that failed or got no answer",
+        service.dispatcher.failed,
+    )
+    yield CounterMetricFamily(
+        "ssgovern_transactions_lock_conflicts",
+        "Joins rejected for a locked row",
+        service.lock_conflicts,
+    )
     ended = CounterMetricFamily(
         "ssgovern_transactions_ended", "Transactions that ended", labels=("pattern", "outcome")
     )

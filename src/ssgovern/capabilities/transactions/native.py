@@ -210,6 +210,10 @@ def _take(call: NativeRequest[pb.TakeRequest]) -> None:
     service: TransactionService = call.service
     request, encoded = call.request, call.request.offers
     worker = call.session_id, request.worker
+    if not request.room:
+        service.remove_worker(worker)
+        call.reply(pb.TakeResponse())
+        return
     is_new = service.dispatcher.offers_of(worker) != encoded
     # Rights may have changed, even if the offers have not.
     offers = _offers(call) if is_new or call.reach_of(SERVE) is not None else []

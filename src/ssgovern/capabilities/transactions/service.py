@@ -199,6 +199,14 @@ class TransactionService:
         self.dispatcher.on_poll(worker, room)
         self._wake.set()
 
+    def remove_worker(self, worker: WorkerId) -> None:
+        """Give the orders of a worker that has gone to other workers."""
+        if worker in self._polls:
+            self._end_poll(worker, b"")
+        if self.dispatcher.offers_of(worker) is not None:
+            self.dispatcher.on_disconnected(worker)
+        self._wake.set()
+
     def check_poll(self, worker: WorkerId) -> None:
         """Raise if a session already has as many waiting workers as it may."""
         if self._workers_of[worker[0]] >= limits.WORKERS_PER_SESSION_MAX:
@@ -313,8 +321,7 @@ class TransactionService:
     def _tick(self, now_ms: float) -> None:
         for worker, poll in list(self._polls.items()):
             if not poll.call.is_connected:
-                self._end_poll(worker, b"")
-                self.dispatcher.on_disconnected(worker)
+                self.remove_worker(worker)
             elif poll.until_ms <= now_ms:
                 self._end_poll(worker, b"")
                 self.dispatcher.on_poll_ended(worker, now_ms)

@@ -1,7 +1,7 @@
 """A worker: takes orders from every node, and sends the answers back in batches.
 
-Knows nothing of what an order means. Invariants: at most `room` orders of one node are being
-handled at a time; one worker never handles two copies of an order at the same time.
+Knows nothing of what an order means. Invariants: no node is asked for orders while `room` of its
+orders are being handled; a worker never handles two copies of an order at the same time.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from ssgovern.capabilities.transactions import limits, validation
 from ssgovern.client.capability import CapabilityClient
+from ssgovern.client.operating.all_nodes import ask_nodes
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.runtime.tasks import TaskGroup
@@ -24,6 +25,7 @@ Handler = Callable[[pb.Order], Awaitable[tuple[pb.Result, str]]]
 """Carries out an order; returns the result and, unless that is `OK`, the reason."""
 _POLL_MS = 10_000
 _ANSWER_S = 5.0
+_LEAVE_S = 1.0
 _AGAIN_S = 0.5
 _REJECTED_AGAIN_S = 5.0
 
@@ -76,7 +78,15 @@ class Worker:
         except* ClosedError:
             _logger.debug("a worker ends, because its client is closed")
         finally:
-            self._nodes.clear()
+            works, self._nodes = self._nodes, {}
+            if not self._client.is_closed:
+                await ask_nodes(works, lambda node: self._leave(works[node]))
+
+    async def _leave(self, work: _NodeWork) -> None:
+        """End the waiting request, whose orders would otherwise be lost until their lease ends."""
+        await self._send_answers(work, _LEAVE_S)
+        request = pb.TakeRequest(worker=self._id)
+        await self._client.ask_node(work.node, "take", request, pb.TakeResponse, timeout=_LEAVE_S)
 
     def _follow_nodes(self, tasks: TaskGroup) -> None:
         live = self._client.live_nodes()
@@ -112,7 +122,7 @@ class Worker:
             await work.may_poll.wait()
 
     async def _poll(self, work: _NodeWork, tasks: TaskGroup) -> None:
-        room = max(self._room - work.handling, 0)
+        room = max(self._room - work.handling, 1)
         request = pb.TakeRequest(worker=self._id, offers=self._offers, room=room, wait_ms=_POLL_MS)
         try:
             response = await self._client.ask_node(
@@ -162,16 +172,17 @@ class Worker:
         while work.is_live:
             await work.has_answers.wait()
             work.has_answers.clear()
-            while work.answers:
-                request = pb.FinishRequest(
-                    worker=self._id, answers=work.answers[: limits.ANSWERS_MAX]
+            await self._send_answers(work, _ANSWER_S)
+
+    async def _send_answers(self, work: _NodeWork, timeout_s: float) -> None:
+        while work.answers:
+            request = pb.FinishRequest(worker=self._id, answers=work.answers[: limits.ANSWERS_MAX])
+            del work.answers[: limits.ANSWERS_MAX]
+            try:
+                await self._client.ask_node(
+                    work.node, "finish", request, pb.FinishResponse, timeout=timeout_s
                 )
-                del work.answers[: limits.ANSWERS_MAX]
-                try:
-                    await self._client.ask_node(
-                        work.node, "finish", request, pb.FinishResponse, timeout=_ANSWER_S
-                    )
-                except ClosedError:
-                    raise
-                except SsGovernError as error:
-                    _logger.debug("answers were lost, so their orders will be repeated: %s", error)
+            except ClosedError:
+                raise
+            except SsGovernError as error:
+                _logger.debug("answers were lost, so their orders will be repeated: %s", error)

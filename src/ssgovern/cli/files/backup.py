@@ -351,6 +351,7 @@ def restore(
                 "epoch": restored.epoch,
                 "instances": restored.instances,
                 "missing_shards": list(restored.missing),
+                "held": restored.held,
                 "access": found.manifest.document()["access"],
                 "access_missing": found.manifest.access_missing,
             }
@@ -363,6 +364,9 @@ def restore(
     if restored.missing:
         lacking = f"{counted(len(restored.missing), 'shard')} not in the backup: they are empty"
         facts["missing"] = Cell(lacking, "warn")
+    for name, count in restored.held.items():
+        advice = f"{count} held until an operator releases them: see `ss-govern {name} --help`"
+        facts[name] = Cell(advice, "warn")
     if restored.access:
         facts["access"] = f"{access_text(found.manifest)}, as of the backup"
     print_facts(facts)

@@ -18,7 +18,8 @@ restore can be run again in the same directory.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -54,6 +55,8 @@ class Restored(NamedTuple):
     """Shards that the backup does not have; they are empty."""
     access: AccessState | None
     """The restored users, tokens and roles; None if the backup has none."""
+    held: Mapping[str, int]
+    """By capability, how many things wait for an operator, such as unfinished transactions."""
 
 
 async def restore_backup(
@@ -82,11 +85,11 @@ async def restore_backup(
     identity = Identity(
         runtime.random_bytes(16), node_id, runtime.random_bytes(16), first_epoch=epoch
     )
-    instances = 0
+    instances, held = 0, Counter[str]()
     for number, (saved, chunks) in enumerate(backup.shards()):
         state = _state_of(saved, chunks)
-        for part in state.parts.values():
-            part.on_backup_restored()
+        for name, part in state.parts.items():
+            held[name] += part.on_backup_restored()
         began = LogPosition(epoch, saved.position.revision + 1)
         state.position = began
         # Forget the older epochs: their positions refer to the original cluster's log.
@@ -115,7 +118,7 @@ async def restore_backup(
     await markers.remove_marker(root, markers.RESTORING)
     there = {saved.shard for saved in manifest.shards}
     missing = tuple(ShardId(shard) for shard in range(SHARDS) if shard not in there)
-    return Restored(identity, epoch, instances, missing, access)
+    return Restored(identity, epoch, instances, missing, access, dict(+held))
 
 
 def _state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:

@@ -45,7 +45,7 @@ def _bytes(per: str) -> Read[float]:
 METRICS: dict[str, Read[float]] = {
     **dict.fromkeys(("error-ratio", "refused-ratio"), share),
     **dict.fromkeys(("p50", "p95", "p99"), pause),
-    **dict.fromkeys(("rate", "instances", "open-breakers"), amount),
+    **dict.fromkeys(("rate", "instances", "open-breakers", "stuck-transactions"), amount),
     "cpu": _cores,
     **dict.fromkeys(("memory", "disk", "load", "gc-time"), share),
     **dict.fromkeys(("gc-pause", "loop-lag"), pause),

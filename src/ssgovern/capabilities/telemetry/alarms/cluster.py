@@ -23,6 +23,8 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 from ssgovern.capabilities.telemetry.alarms.measuring import AskCollectors, measure
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
 from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
+from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.ids import TRANSACTIONS
 from ssgovern.client.capability import in_namespace
 from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError
@@ -66,7 +68,13 @@ class RealAlarmCluster:
 
     async def measure(self, rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
         """Return the data that the rules need."""
-        return await measure(self._ask, lambda name: self._in(name).services(), rules, starts_ms)
+        return await measure(
+            self._ask,
+            lambda name: self._in(name).services(),
+            lambda name: Coordinator(self._in(name).capability(TRANSACTIONS)).count_stuck(),
+            rules,
+            starts_ms,
+        )
 
     def _in(self, namespace: str) -> Registry:
         return in_namespace(self._registry, namespace)

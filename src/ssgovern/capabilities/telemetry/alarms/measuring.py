@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Protocol, TypeVar
 
 from ssgovern.capabilities.rules.language.model import AlarmCondition
@@ -21,6 +22,7 @@ from ssgovern.errors import SsGovernError
 
 A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
+CountStuck = Callable[[str], Awaitable[Mapping[str, int]]]
 
 _GROUPS_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
 """The most groups of calls, senders or series, and points that one query may ask for."""
@@ -38,7 +40,11 @@ class AskCollectors(Protocol):
 
 
 async def measure(
-    ask: AskCollectors, services: ListServices, rules: AlarmRules, starts_ms: Sequence[int]
+    ask: AskCollectors,
+    services: ListServices,
+    stuck: CountStuck,
+    rules: AlarmRules,
+    starts_ms: Sequence[int],
 ) -> Measurements:
     """Return the data of consecutive intervals for every namespace that has rules."""
     conditions: dict[str, list[AlarmCondition]] = {}
@@ -58,6 +64,8 @@ async def measure(
                 await measurer.add_calls([e for e in needed if e.metric in readings.OF_CALLS])
                 await measurer.add_samples(needed)
                 problems |= dict.fromkeys(measurer.problems)
+            if any(each.metric == readings.STUCK for each in needed):
+                found[starts_ms[-1]][namespace].stuck = _by_service(await stuck(namespace))
         except SsGovernError as error:
             problems[f"a query failed: {error.message}"] = None
     return Measurements(found, list(problems))
@@ -68,6 +76,14 @@ def _available(services: Sequence[ServiceSummary]) -> Counter[str]:
     for each in services:
         available[each.service] += each.available
     return available
+
+
+def _by_service(by_initiator: Mapping[str, int]) -> Counter[str]:
+    """Turn the names of initiators, which are free text, into names that a service may have."""
+    stuck: Counter[str] = Counter()
+    for initiator, count in by_initiator.items():
+        stuck[re.sub("[ *?]|@@+", "-", initiator) or "unknown"] += count
+    return stuck
 
 
 class _IntervalMeasurer:

@@ -39,6 +39,7 @@ OF_RULES: Mapping[str, Sequence[str]] = {
     "refused-ratio": ("process.calls.refused",),
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
+STUCK = "stuck-transactions"
 ADDS_UP = ("cpu", "load")
 """The metrics that measure work shared among instances, and so fall when instances are added."""
 
@@ -82,6 +83,8 @@ class IntervalData:
     """The services on each machine."""
     instances: Mapping[str, int] | None = None
     """Available instances by service; None if the registry was not asked."""
+    stuck: Mapping[str, int] | None = None
+    """Stuck transactions by the service that began them; None if the nodes were not asked."""
     is_complete: bool = False
     """Whether all collectors answered, so that a service without calls really had none."""
 
@@ -111,6 +114,8 @@ def is_zero_if_absent(when: AlarmCondition, interval: IntervalData) -> bool:
     """Whether a subject without a reading has the value 0, rather than no data."""
     if when.metric == "instances":
         return interval.instances is not None
+    if when.metric == STUCK:
+        return interval.stuck is not None
     # Versions and instances are retired on purpose.
     return when.metric == "rate" and when.on in ("service", "route") and interval.is_complete
 
@@ -132,8 +137,9 @@ def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmRea
 
     A machine's reading appears once under `*`, and once under each service that runs on it.
     """
-    if when.metric == "instances":
-        return {(k, ""): AlarmReading(n, n) for k, n in (interval.instances or {}).items()}
+    if when.metric in ("instances", STUCK):
+        counts = interval.stuck if when.metric == STUCK else interval.instances
+        return {(k, ""): AlarmReading(n, n) for k, n in (counts or {}).items()}
     if (quantity := quantity_of(when)) is None:
         found = _of_calls(when, interval)
     else:

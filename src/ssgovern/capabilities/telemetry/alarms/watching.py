@@ -254,6 +254,9 @@ def watched_rules(
 
 
 def _lack(when: AlarmCondition) -> str:
+    if when.metric == readings.STUCK:
+        # No reading means that nothing is stuck. A failed query is reported on its own.
+        return ""
     if when.metric not in readings.OF_CALLS:
         return f"nothing to measure: nobody reports {when.metric}"
     few = f"fewer than {when.of_at_least}" if when.of_at_least > 1 else "no"

@@ -36,6 +36,7 @@ _WORDS = {
     "refused-ratio": "拒绝率",
     "instances": "可用实例数",
     "open-breakers": "熔断数",
+    "stuck-transactions": "卡住的事务数",
     "load": "并发负载",
     "cpu": "CPU 使用率",
     "memory": "内存使用率",

@@ -59,7 +59,7 @@ _OWN = {
     "unknown": ("This transaction is not known", "没有这个事务"),
     "unknown_text": (
         (
-            "It never began in this namespace, or has ended and is forgotten: an xid after 5 minutes, "
+            "It never began in this namespace, or is forgotten: an xid 5 minutes after its end, "
             "a saga or message after an hour at most."
         ),
         "它从未在此命名空间开始，或者已结束并被遗忘：xid 保留 5 分钟，Saga 和消息最多保留一小时。",
@@ -108,11 +108,11 @@ _OWN = {
 TEXTS = {
     "transactions": ("Transactions", "事务"),
     "role_is_transactions_client": (
-        "begin transactions, and serve their resources",
+        "begins transactions and serves their resources",
         "发起事务，并处理事务的资源",
     ),
     "role_is_transactions_operator": (
-        "view transactions with their payloads; retry, abort and settle them",
+        "reads, retries, aborts and settles transactions",
         "查看事务及其载荷；重试、中止和人工了结事务",
     ),
     "done_retry_transactions": ("retried the transaction {name}", "重试了事务 {name}"),
