@@ -86,7 +86,7 @@ class Command:
     def says(self, text: str) -> Command:
         """Wait until the command has printed a text."""
         wait_until(lambda: text in self.said() or self.process.poll() is not None, self.said)
-        assert text in self.said()
+        assert text in self.said(), self.said()
         return self
 
     @property

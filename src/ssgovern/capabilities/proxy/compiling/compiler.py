@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
+from ssgovern.capabilities.proxy.compiling.bounds import has_huge_expression, with_few_headers
 from ssgovern.capabilities.proxy.compiling.clusters import (
     Selector,
     ServiceClusters,
@@ -82,6 +83,11 @@ class RuleCompiler:
             calls=self._obeyed(rules.calls),
             breakers=self._obeyed(rules.breakers),
         )
+        rules, faults = (rules, []) if self.proxy.kind == "grpc" else with_few_headers(rules)
+        compiled = self._fitted(name, rules, instances)
+        return replace(compiled, faults=(*faults, *compiled.faults))
+
+    def _fitted(self, name: str, rules: RuleSet, instances: Sequence[Instance]) -> CompiledService:
         left_out: list[str] = []
         for field, kind in (*_SACRIFICES.items(), ("lanes", "lane")):
             try:
@@ -154,6 +160,8 @@ class RuleCompiler:
         routes = EnvoyRoutes(facts, clusters)
         routes.add_entrances(entrances, facts)
         routes.add_rules(rules)
+        if has_huge_expression(routes.routes):
+            raise TooManyRoutesError
 
         sides = ("caller", "gateway") if proxy.kind == "gateway" else ("caller",)
         limits = self._obeyed(each for each in rules.limits if each.at in sides)
@@ -177,5 +185,6 @@ class RuleCompiler:
 def _too_many(service: str, kinds: list[str]) -> str:
     return (
         f"the rules of {service} need more than {ROUTES_MAX} routes in a proxy, so its "
-        f"{' and '.join(kinds)} rules are ignored there: use fewer rules, or fewer `any` and `not`"
+        f"{' and '.join(kinds)} rules are ignored there: use fewer rules, or fewer `any` and `not`."
+        " One huge regular expression has the same effect"
     )
