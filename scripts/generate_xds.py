@@ -31,6 +31,7 @@ ROOTS = (
     "envoy.extensions.clusters.aggregate.v3.cluster",
     "envoy.extensions.clusters.dynamic_forward_proxy.v3.cluster",
     "envoy.extensions.network.dns_resolver.getaddrinfo.v3.getaddrinfo_dns_resolver",
+    "envoy.extensions.request_id.uuid.v3.uuid",
     "envoy.extensions.upstreams.http.v3.http_protocol_options",
     # gRPC reads these.
     "envoy.extensions.filters.http.fault.v3.fault",

@@ -22,9 +22,12 @@ from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.limiting import SharedLimitService
+from ssgovern.capabilities.proxy.reporting.reporter import ProxyReporter
 from ssgovern.capabilities.proxy.xds.resources import ResourceKind
 from ssgovern.capabilities.proxy.xds.server import AdsServer
 from ssgovern.capabilities.rules.sdk.names import parse_name
+from ssgovern.capabilities.rules.sdk.state import ServedPlace
+from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.runtime.tasks import cancelled
 
@@ -75,6 +78,7 @@ class Agent:
                 if not task.done():
                     await cancelled(task)
             if self.envoy is not None and (error is None or isinstance(error, SsGovernError)):
+                await flush_reports_soon()
                 await self.envoy.stop()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
@@ -107,8 +111,13 @@ class Agent:
         self.envoy = envoy
         self.spawn(envoy.keep_running())
 
-    async def steer(self, proxy: ProxyIdentity, layout: Layout) -> Steering:
-        """Begin to serve and steer a proxy. Start Envoy first, unless the proxy is gRPC."""
+    async def steer(
+        self, proxy: ProxyIdentity, layout: Layout, place: ServedPlace | None = None
+    ) -> Steering:
+        """Begin to serve and steer a proxy. Start Envoy first, unless the proxy is gRPC.
+
+        Envoy's calls are reported as those of the instance at `place`.
+        """
         limits = SharedLimitService(self.context.registry)
         self.stack.push_async_callback(limits.close)
         if proxy.kind == "grpc":
@@ -126,7 +135,14 @@ class Agent:
         )
         if proxy.kind == "grpc":
             server.on_wanted = lambda name: _follow_if_valid(steering, self.context, name)
-        await self.stack.enter_async_context(server.serving([limits.handler()]))
+        handlers = [limits.handler()]
+        if envoy is not None:
+            admin = self._directory.admin_socket
+            reporter = ProxyReporter(self.context, admin, steering, place or ServedPlace())
+            handlers.append(reporter.handler())
+            await reporter.begin(envoy)
+            self.spawn(reporter.run(envoy))
+        await self.stack.enter_async_context(server.serving(handlers))
         self.spawn(steering.run())
         return steering
 

@@ -17,10 +17,11 @@ from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.rules.language.proxies import reported_by
+from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.registry import Registry
 from ssgovern.model import ServiceKey
 
-__all__ = ["InboundPort", "SidecarPlan", "SidecarPorts", "agent_for"]
+__all__ = ["InboundPort", "ServedPlace", "SidecarPlan", "SidecarPorts", "agent_for"]
 
 
 class SidecarPorts(NamedTuple):
@@ -39,6 +40,7 @@ class SidecarPlan(NamedTuple):
     """None for no Envoy."""
     has_xds: bool
     envoy: str | None
+    place: ServedPlace
 
 
 @asynccontextmanager
@@ -67,7 +69,7 @@ async def agent_for(
             await agent.start_envoy(envoy, [("127.0.0.1", ports.outbound), *inbound])
             layout = SidecarLayout(*ports, directory.learning_socket)
             sidecar = replace(proxy, kind="sidecar", has_inbound=has_inbound)
-            steering = await agent.steer(sidecar, layout)
+            steering = await agent.steer(sidecar, layout, plan.place)
             agent.stack.callback((await layout.serve_learning(steering)).close)
         if plan.has_xds:
             await agent.steer(proxy, GrpcLayout())

@@ -12,6 +12,7 @@ from ssgovern.capabilities.proxy.entries.gateway import (
     compile_gateway,
     services_named,
 )
+from ssgovern.capabilities.proxy.reporting.settings import counted_by_entry, traced
 from ssgovern.capabilities.proxy.xds.resources import keyed
 from ssgovern.capabilities.rules.language.model import RuleSet
 
@@ -38,13 +39,13 @@ class GatewayLayout:
         made = compile_gateway(
             self._options,
             steering.rules,
-            steering.callees,
+            counted_by_entry(steering.callees, steering.rules.entries),
             self._credentials.current,
             guard=steering.guard,
             filters=steering.compiler.http_filters(),
         )
         resources = keyed(
-            listeners=made.listeners,
+            listeners=map(traced, made.listeners),
             routes=made.routes,
             secrets=made.secrets,
             filters=[*made.extensions, *steering.compiler.extensions().values()],

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE
 from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, extension
 from ssgovern.capabilities.proxy.envoy.bootstrap import pipe_cluster
+from ssgovern.capabilities.proxy.reporting.settings import traced
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json, Resources, keyed
 
 FIRST_BODY_BYTES_MAX = 16 << 20
@@ -153,11 +154,12 @@ def _listener(
         rds={"route_config_name": name, "config_source": ADS},
         http_filters=[*filters, {"name": "router", "typed_config": router}],
         upgrade_configs=[{"upgrade_type": each} for each in upgrades],
-        # The program worked without a proxy, so only rules may limit or change its requests.
+        # The program worked without a proxy, so only rules may limit or change its requests,
+        # apart from the headers of tracing.
         stream_idle_timeout="0s",
-        generate_request_id=False,
         server_header_transformation="PASS_THROUGH",
         http_protocol_options={"accept_http_10": True, "default_host_for_http_10": "localhost"},
     )
     chain = {"filters": [{"name": "http", "typed_config": manager}]}
-    return {"name": name, "address": _address(host, port), "filter_chains": [chain]}
+    listener = {"name": name, "address": _address(host, port), "filter_chains": [chain]}
+    return traced({**listener, "traffic_direction": name.upper()})

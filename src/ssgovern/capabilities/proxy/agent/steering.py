@@ -28,6 +28,7 @@ from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.xds.resources import Json, ResourceKey, Resources, keyed
 from ssgovern.capabilities.proxy.xds.server import AdsServer
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
+from ssgovern.model import Instance
 from ssgovern.runtime.tasks import TaskGroup
 
 PATIENCE_S = 5.0
@@ -136,6 +137,11 @@ class Steering:
     def state_of(self, name: str) -> ServiceState | None:
         """Return the state from which a followed service was compiled."""
         return self._followed[name].state
+
+    def instances_of(self, name: str) -> Sequence[Instance]:
+        """Return the instances that were last compiled, if any. Safe in any thread."""
+        state = followed.state if (followed := self._followed.get(name)) else None
+        return state.instances if state else ()
 
     def is_answered(self, name: str) -> bool:
         """Whether nothing more is awaited about a name."""

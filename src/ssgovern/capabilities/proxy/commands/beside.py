@@ -124,7 +124,9 @@ class ProgramProxy:
             self.variables["GRPC_XDS_BOOTSTRAP_CONFIG"] = json.dumps(bootstrap)
             if os.environ.get("GRPC_XDS_BOOTSTRAP"):
                 raise ConfigError("gRPC would read GRPC_XDS_BOOTSTRAP and ignore --xds: unset it")
-        plan = beside.SidecarPlan(key, labels, ports, choice.has_xds, choice.envoy)
+        port = choice.proxy_port or choice.program_port or 0
+        served = beside.ServedPlace(place.get("instance_id") or "", own["host"], port)
+        plan = beside.SidecarPlan(key, labels, ports, choice.has_xds, choice.envoy, served)
         return beside.agent_for(plan, self.registry, self._directory, announce)
 
 

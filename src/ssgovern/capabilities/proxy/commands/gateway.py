@@ -19,6 +19,7 @@ from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.capabilities.rules.language.proxies import reported_by
+from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.run.lifetime import StopSignals, announcer, first
@@ -162,7 +163,8 @@ async def gateway(
             with report.while_needed():
                 await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
                 proxy = ProxyIdentity(kind="gateway", service=service, labels=labels)
-                steering = await agent.steer(proxy, GatewayLayout(options, credentials))
+                place = ServedPlace(port=min(ports.values()))
+                steering = await agent.steer(proxy, GatewayLayout(options, credentials), place)
                 agent.spawn(credentials.run())
                 await first(serve(), agent.wait_failed(), stop.requested.wait())
                 await first(supervisor.drain(grace_s), stop.forced.wait())

@@ -51,6 +51,11 @@ def envoy_bootstrap(service: str, agent_socket: Path, admin_socket: Path) -> Jso
     runtime = {
         f"re2.max_program_size.{each}_level": _REGEX_PROGRAM_MAX for each in ("error", "warn")
     }
+    runtime |= {
+        "tracing.opentelemetry.flush_interval_ms": 250,
+        "tracing.opentelemetry.min_flush_spans": 100,
+    }
+    layers = [{"name": "ssg", "static_layer": runtime}, {"name": "agent", "admin_layer": {}}]
     return {
         "node": {"id": service, "cluster": service},
         "admin": {
@@ -71,7 +76,7 @@ def envoy_bootstrap(service: str, agent_socket: Path, admin_socket: Path) -> Jso
         },
         "static_resources": {"clusters": [agent]},
         "overload_manager": {"resource_monitors": [connections]},
-        "layered_runtime": {"layers": [{"name": "ssg", "static_layer": runtime}]},
+        "layered_runtime": {"layers": layers},
     }
 
 

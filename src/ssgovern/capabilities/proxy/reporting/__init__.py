@@ -1,0 +1,1 @@
+"""Reports what Envoy carries, as the SDK reports its own calls."""

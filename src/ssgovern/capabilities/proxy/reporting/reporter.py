@@ -1,0 +1,174 @@
+"""Presents one Envoy to the SDK's reporter as a governor, so that it needs no way of its own.
+
+The reporter's thread reads Envoy's statistics at the very end of each interval. Envoy sends its
+spans to the agent, so it needs neither a collector's address nor a token.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import grpc
+import httpx
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+
+from ssgovern.capabilities.proxy.agent.source import AgentContext
+from ssgovern.capabilities.proxy.agent.steering import Steering
+from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
+from ssgovern.capabilities.proxy.reporting import statistics
+from ssgovern.capabilities.proxy.reporting.counting import Called, ProxyTally, routes_by_cluster
+from ssgovern.capabilities.proxy.reporting.spans import call_span
+from ssgovern.capabilities.rules.sdk.context import CallerIdentity
+from ssgovern.capabilities.rules.sdk.counts import AttemptKey, CallCounts, CallSeries
+from ssgovern.capabilities.rules.sdk.link import RegistryLink
+from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
+from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, report_for
+from ssgovern.errors import UnavailableError
+
+_logger = logging.getLogger("ssgovern.reporter")
+
+_TICK_S = 0.25
+_READ_S = 5.0
+_MERGE_S = 0.05
+"""Durations that Envoy has not merged after this long are read with the next interval."""
+_SPAN_BYTES_PER_TICK_MAX = 128 << 10
+"""About 1,000 spans a second; more are dropped. Any client can ask for its request's trace."""
+_TRACE_SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
+
+
+class EnvoyCounts(CallCounts):
+    """Counts that are read from Envoy whenever the reporter's thread drains them."""
+
+    def __init__(self, context: AgentContext, admin_socket: Path, steering: Steering) -> None:
+        super().__init__()
+        self.sample_share = 0.0
+        self.pid: int | None = None
+        self._socket, self._steering = str(admin_socket), steering
+        self._own = context.key.service, context.labels.get("version", "")
+        self._read_pid: int | None = None
+        self._totals: statistics.Totals = {}
+        self._tally = ProxyTally(*self._own)
+
+    def skip_earlier(self) -> None:
+        """Leave out the calls so far, which an earlier agent has reported. Raises HTTPError."""
+        _, hosts = self._read()
+        self._tally.begin_at(hosts)
+
+    def drain(self) -> list[CallSeries]:
+        """Return the calls since the last drain. If Envoy does not answer, they come later."""
+        try:
+            grown, hosts = self._read()
+        except httpx.HTTPError as error:
+            _logger.debug("Envoy's statistics cannot be read: %r", error)
+            return []
+        steering, tally = self._steering, self._tally
+        called = {
+            each.host["name"]: Called(each, steering.instances_of(name))
+            for name, each in steering.callees.copy().items()
+        }
+        tally.add_received(grown, (each.id for each in steering.rules.entries))
+        tally.add_sent(routes_by_cluster(grown), hosts, called)
+        series, tally.series = tally.series, {}
+        return [CallSeries(*key, cells) for key, cells in series.items()]
+
+    def drain_attempts(self) -> dict[AttemptKey, dict[int, int]]:
+        """Return the attempts that the last `drain` found."""
+        attempts, self._tally.attempts = self._tally.attempts, {}
+        return dict(attempts)
+
+    def _read(self) -> tuple[dict[str, statistics.Responses], statistics.Hosts]:
+        """Return the statistics that have grown, and the hosts of the clusters among them."""
+        if (pid := self.pid) not in (None, self._read_pid):
+            self._read_pid, self._totals, self._tally = pid, {}, ProxyTally(*self._own)
+        transport = httpx.HTTPTransport(uds=self._socket, verify=False)
+        with httpx.Client(transport=transport, trust_env=False, timeout=_READ_S) as client:
+
+            def get(path: str) -> str:
+                return client.get(f"http://envoy{path}").raise_for_status().text
+
+            get(statistics.MERGE_PATH)
+            time.sleep(_MERGE_S)  # noqa: TID251 - never on the loop's thread
+            totals = statistics.read_totals(get(statistics.STATISTICS_PATH))
+            clusters = routes_by_cluster(grown := statistics.growth(self._totals, totals))
+            hosts = statistics.read_hosts(get(statistics.hosts_path(clusters))) if clusters else {}
+        self._totals = totals
+        return grown, hosts
+
+
+class ProxyReporter:
+    """The `ReportedGovernor` of one Envoy."""
+
+    def __init__(
+        self, context: AgentContext, admin_socket: Path, steering: Steering, place: ServedPlace
+    ) -> None:
+        self._counts = EnvoyCounts(context, admin_socket, steering)
+        self.counts: CallCounts = self._counts
+        self.places = {context.key.service: place}
+        self._context, self._steering = context, steering
+        self._room_bytes, self._has_dropped = _SPAN_BYTES_PER_TICK_MAX, False
+
+    def identity(self, service: str = "") -> CallerIdentity:
+        """Return the service on whose behalf the proxy calls."""
+        return CallerIdentity(self._context.key.service, self._context.labels)
+
+    def state(self) -> GovernorState:
+        """Return no breakers or limits, since Envoy holds them."""
+        return GovernorState((), (), (), (), ())
+
+    def loads(self) -> Mapping[str, float]:
+        """Return no loads."""
+        return {}
+
+    async def begin(self, envoy: EnvoySupervisor) -> None:
+        """Note what an Envoy that was taken over has counted already."""
+        self._counts.pid = envoy.pid
+        if envoy.is_taken_over:
+            try:
+                await asyncio.to_thread(self._counts.skip_earlier)  # noqa: TID251
+            except httpx.HTTPError as error:
+                self._context.announce(f"earlier calls may be counted twice: {error!r}")
+
+    async def run(self, envoy: EnvoySupervisor) -> None:
+        """Report, and keep Envoy's share of traces current, until cancelled."""
+        counts, link = self._counts, RegistryLink(self._context.registry, {})
+        # The agent's own samples and log would pass for those of its service.
+        configure_reporting(samples=False, log_level="off")
+        report_for(self, link, link.open())
+        told = None
+        while True:
+            counts.pid, self._room_bytes = envoy.pid, _SPAN_BYTES_PER_TICK_MAX
+            if told != (wanted := (counts.pid, counts.sample_share)):
+                share = f"{{numerator:%20{round(wanted[1] * 10_000)},denominator:%20TEN_THOUSAND}}"
+                with suppress(UnavailableError):
+                    await envoy.admin(f"/runtime_modify?tracing.random_sampling={share}", "POST")
+                    told = wanted
+            await asyncio.sleep(_TICK_S)
+
+    def handler(self) -> grpc.GenericRpcHandler:
+        """Return the gRPC service that receives Envoy's spans."""
+
+        async def export(body: bytes, _: object) -> bytes:
+            if self._room_bytes > 0:
+                self._room_bytes -= len(body)
+                self._add_spans(ExportTraceServiceRequest.FromString(body))
+            elif not self._has_dropped:
+                self._has_dropped = True
+                self._context.announce("some spans are dropped: there are over 1,000 a second")
+            return b""
+
+        method: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(export)
+        return grpc.method_handlers_generic_handler(_TRACE_SERVICE, {"Export": method})
+
+    def _add_spans(self, request: ExportTraceServiceRequest) -> None:
+        if (sink := self._counts.span_sink) is None:
+            return
+        callees = self._steering.callees.values()
+        clusters = {k: v for each in callees for k, v in each.series.items()}
+        for resource in request.resource_spans:
+            for span in (each for scope in resource.scope_spans for each in scope.spans):
+                sink(call_span(span, self._context.key.service, clusters))

@@ -1,0 +1,57 @@
+"""The parts of Envoy's configuration that make it trace and count. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from urllib.parse import quote
+
+from ssgovern.capabilities.proxy.compiling.model import CompiledService, Resource, digest, extension
+from ssgovern.capabilities.proxy.xds.resources import AGENT_CLUSTER
+from ssgovern.capabilities.rules.language.model import EntryRule
+
+ENTRY_HEADER, CALLER_HEADER = "ssg-entry", "ssg-caller"
+_TRACING: Resource = {
+    "tracing": {
+        "provider": {
+            "name": "agent",
+            "typed_config": {
+                "@type": "type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
+                "grpc_service": {"envoy_grpc": {"cluster_name": AGENT_CLUSTER}, "timeout": "5s"},
+            },
+        },
+        # The agent sets the share at run time, because a changed listener closes its connections.
+        "random_sampling": {"value": 0},
+        "client_sampling": {"value": 0},
+        "custom_tags": [
+            {"tag": name, "request_header": {"name": name}}
+            for name in (ENTRY_HEADER, CALLER_HEADER)
+        ],
+    },
+    # Envoy samples by a request's id, and by default would write its decision into that id.
+    "request_id_extension": {
+        "typed_config": extension("request_id.uuid.v3.UuidRequestIdConfig", pack_trace_reason=False)
+    },
+}
+
+
+def traced(listener: Resource) -> Resource:
+    """Return an HTTP listener that sends its spans to the agent."""
+    [chain] = listener["filter_chains"]
+    [http] = chain["filters"]
+    http = {**http, "typed_config": {**http["typed_config"], **_TRACING}}
+    return {**listener, "filter_chains": [{**chain, "filters": [http]}]}
+
+
+def counted_by_entry(
+    callees: Mapping[str, CompiledService], entries: Iterable[EntryRule]
+) -> dict[str, CompiledService]:
+    """Return the services with a virtual cluster, named by its id's digest, for each entry."""
+    clusters: dict[str, list[Resource]] = {}
+    for each in entries:
+        test = {"name": ENTRY_HEADER, "string_match": {"exact": quote(each.id, "#")}}
+        clusters.setdefault(each.forward, []).append({"name": digest(each.id), "headers": [test]})
+    return {
+        name: replace(each, host={**each.host, "virtual_clusters": clusters.get(name, [])})
+        for name, each in callees.items()
+    }

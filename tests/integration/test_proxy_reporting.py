@@ -1,0 +1,136 @@
+"""What a gateway and a proxy report, with real Envoy and a collector."""
+
+from __future__ import annotations
+
+import signal
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+from callees import HttpCallee
+from processes import free_port
+from proxies import Site, get
+from telemetry import Watched
+from waiting import wait_until
+
+import ssgovern.blocking
+
+_TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
+_ENTRIES = """
+kind: entry
+service: gateway
+rules:
+- {name: mixed, match: {path: /orders/*}, forward: orders}
+- {name: locked, match: {path: /locked}, forward: orders, auth: keys}
+- {name: front, match: {path: /web/*}, forward: web}
+"""
+_ANY_PORTS = (
+    "--telemetry-http-port",
+    "0",
+    "--telemetry-grpc-port",
+    "0",
+    "--telemetry-free-bytes",
+    "0",
+)
+_RETRY = "{kind: call, service: orders, rules: [{match: {path: /orders/*}, retry: {on: [503]}}]}"
+_PATIENT = "{kind: breaker, service: orders, rules: [{open-when: {in-a-row: 1000}}]}"
+
+
+class Shop(NamedTuple):
+    site: Site
+    watched: Watched
+    callees: dict[str, HttpCallee]
+    port: int
+
+    def rows(self, query: str) -> dict[str, tuple[int, int]]:
+        found = self.watched.get(f"breakdown?{query}")["groups"]
+        return {each["name"]: (each["calls"], each["errors"]) for each in found}
+
+    def shows(self, query: str, wanted: dict[str, tuple[int, int]]) -> None:
+        wait_until(lambda: self.rows(query) == wanted, lambda: str(self.rows(query)))
+
+    def start_gateway(self) -> Any:
+        return self.site.start("gateway", "--port", self.port, "--concurrency", 1).says("serves")
+
+
+@pytest.fixture(scope="module")
+def shop() -> Iterator[Shop]:
+    with ExitStack() as stack:
+        site = Site(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="site"))))
+        watched = Watched(stack, site.path, "--telemetry-start", "always", *_ANY_PORTS)
+        watched.collectors(1)
+        site.env |= {"SS_GOVERN_SERVER": watched.node.address, "SS_GOVERN_REPORT_INTERVAL": "0.5"}
+        site.env |= {"SS_GOVERN_REPORT": "on", "SS_GOVERN_REPORT_TRACE_SHARE": "100%"}
+        stack.callback(site.close)
+        registry = stack.enter_context(ssgovern.blocking.connect(watched.node.address))
+        callees = {"v1": HttpCallee("v1", 200), "v2": HttpCallee("v2", 503)}
+        for name, each in callees.items():
+            stack.callback(each.stop)
+            registry.register(
+                "orders", host="127.0.0.1", port=each.port, version=name, instance_id=f"of-{name}"
+            )
+        site.apply(_ENTRIES, _RETRY, _PATIENT, options="")
+        yield Shop(site, watched, callees, free_port())
+
+
+def test_every_attempt_counts_once_against_its_version(shop: Shop) -> None:
+    """Retries hide no version, also in one cluster, and an agent's restart repeats no count."""
+    gateway = shop.start_gateway()
+    assert {get(shop.port, f"/orders/{n}") for n in range(20)} == {(200, "v1")}
+    assert [get(shop.port, path)[0] for path in ("/locked", "/nothing")] == [401, 404]
+    failed = len(shop.callees["v2"].seen)
+    assert failed
+    shop.shows("service=orders&by=version", {"v1": (20, 0), "v2": (failed, failed)})
+    shop.shows("service=orders&by=instance", {"of-v1": (20, 0), "of-v2": (failed, failed)})
+    shop.shows("service=orders&by=route", {"/orders/*": (20, 0)})
+    shop.shows("service=gateway&by=route", {"gateway.entry#mixed": (20, 0), "": (2, 0)})
+    [slowest] = shop.watched.get("breakdown?service=orders&by=route")["groups"]
+    assert slowest["max_ms"] > 1, "a retry waits"
+    assert shop.watched.edges() == {("", "gateway"): 22, ("gateway", "orders"): 20}
+
+    gateway.end(signal.SIGKILL)
+    gateway = shop.start_gateway()
+    assert get(shop.port, "/orders/1")[0] == 200
+    assert gateway.end() == 0
+    shop.shows("service=orders&by=route", {"/orders/*": (21, 0)})
+
+
+def test_spans_join_the_trace(shop: Shop) -> None:
+    """Each proxy continues the trace that it receives, or begins one; queries stay private."""
+    shop.callees["web"] = web = HttpCallee("web", 200)
+    ports = ("--port", web.port, "--proxy-port", free_port(), "--listen-port", own := free_port())
+    with ExitStack() as stack:
+        stack.callback(web.stop)
+        proxy = shop.site.start("proxy", "--service", "web", "--version", "w1", *ports)
+        proxy.says("takes calls")
+        gateway = shop.start_gateway()
+        parent = f"00-{_TRACE}-00f067aa0ba902b7-01"
+        assert get(shop.port, "/web/17?key=hidden", traceparent=parent) == (200, "web")
+        passed = web.seen[-1].headers["traceparent"]
+        assert get(own, "/orders/1", host="orders", traceparent=passed) == (200, "v1")
+
+        def spans(trace: str) -> list[Any]:
+            return list(shop.watched.get(f"traces/{trace}").get("spans", ()))
+
+        wait_until(lambda: len(spans(_TRACE)) >= 3, lambda: str(spans(_TRACE)))
+        found = spans(_TRACE)
+        assert [(each["service"], each["kind"], each["peer"]) for each in found[:2]] == [
+            ("gateway", "client", "web"),
+            ("web", "server", "gateway"),
+        ]
+        assert (found[-1]["service"], found[-1]["peer"]) == ("web", "orders")
+        assert found[1]["parent_id"] == found[0]["span_id"]
+        assert "hidden" not in str(found)
+
+        def begins_a_trace() -> bool:
+            get(shop.port, "/web/18")
+            return web.seen[-1].headers["traceparent"].endswith("-01")
+
+        wait_until(begins_a_trace)
+        wait_until(lambda: len(spans(web.seen[-1].headers["traceparent"][3:35])) == 2)
+        assert (gateway.end(), proxy.end()) == (0, 0)
+    shop.shows("service=web&by=version&side=callee", {"w1": (len(web.seen), 0)})
+    assert shop.watched.edges()["web", "orders"] == 1
