@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_network
+from os.path import commonprefix
 
 from ssgovern.capabilities.rules.language.matching import (
     RANGE,
@@ -46,17 +47,28 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
     an end time. Switches are not checked, because turning one on in an emergency must never be
     refused.
     """
-    earlier: dict[tuple[type, str, tuple[str, ...]], list[Rule]] = {}
+    earlier: dict[tuple[type, str, tuple[str, ...]], list[tuple[str, Rule]]] = {}
     for rule in in_order(documents):
         if rule.on and isinstance(rule, RouteRule | CallRule | BreakerRule | EntryRule):
             level = rule.level if isinstance(rule, BreakerRule) else ""
             hosts = rule.hosts if isinstance(rule, EntryRule) else ()
             rivals = earlier.setdefault((type(rule), level, hosts), [])
-            before = next((each for each in rivals if covers(each.match, rule.match)), None)
+            # A gateway may have thousands of entries, nearly all of whose paths begin differently.
+            stem = _stem(rule.match)
+            near = (e for its, e in rivals if stem.startswith(its) or its.startswith(stem))
+            before = next((each for each in near if covers(each.match, rule.match)), None)
             if before is not None:
                 yield rule, before
             elif rule.until_s is None:
-                rivals.append(rule)
+                rivals.append((stem, rule))
+
+
+def _stem(match: Match) -> str:
+    """Return a text with which every path that fits the match begins."""
+    if match.any or not match.path or any(each[:1] != "/" for each in match.path):
+        return ""
+    starts = [re.split(r"[*{]", each, maxsplit=1)[0] for each in match.path]
+    return commonprefix(starts)  # noqa: RUF071 - a pattern may end inside a segment
 
 
 def covers(wide: Match, narrow: Match) -> bool:
