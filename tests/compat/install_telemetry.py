@@ -1,4 +1,4 @@
-"""Install VictoriaLogs and the OpenTelemetry SDKs of Node.js, Java and Go in .compat/."""
+"""Install VictoriaLogs, and OpenTelemetry and gRPC for other languages, in .compat/."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ _GO = " ".join(
         "otel/exporters/otlp/otlplog/otlplog{grpc,http}@v0.23.0",
     )
 )
+_XDS = "google.golang.org/grpc/xds@v1.83.2"
 _COMMANDS = {
     "victorialogs": (
         "go",
@@ -38,6 +39,11 @@ _COMMANDS = {
     ),
     # The build fills Go's cache, so that the tests compile only the program itself.
     "go": ("go", f"go mod init build && go get {_GO} && go build '{SENDERS}/cart.go'"),
+    "go-xds": ("go", f"go mod init build && go get {_XDS} && go build '{SENDERS}/dial.go'"),
+    "java-xds": (
+        "mvn",
+        f"cp '{SENDERS}/pom.xml' . && mvn -q -B dependency:copy-dependencies -DoutputDirectory=.",
+    ),
 }
 """The tool that each installation needs, and its command."""
 
