@@ -1,7 +1,8 @@
-"""What a gateway and a proxy report, with real Envoy and a collector."""
+"""What a gateway and a proxy report, with real Envoy and a collector behind TLS and tokens."""
 
 from __future__ import annotations
 
+import json
 import signal
 import tempfile
 from collections.abc import Iterator
@@ -11,6 +12,8 @@ from typing import Any, NamedTuple
 
 import pytest
 from callees import HttpCallee
+from certificates import Papers
+from forked import run_forked
 from processes import free_port
 from proxies import Site, get
 from telemetry import Watched
@@ -27,7 +30,9 @@ rules:
 - {name: locked, match: {path: /locked}, forward: orders, auth: keys}
 - {name: front, match: {path: /web/*}, forward: web}
 """
-_ANY_PORTS = (
+_COLLECTOR = (
+    "--telemetry-start",
+    "always",
     "--telemetry-http-port",
     "0",
     "--telemetry-grpc-port",
@@ -60,12 +65,20 @@ class Shop(NamedTuple):
 def shop() -> Iterator[Shop]:
     with ExitStack() as stack:
         site = Site(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="site"))))
-        watched = Watched(stack, site.path, "--telemetry-start", "always", *_ANY_PORTS)
+        papers = Papers(site.path / "tls")
+        tls = papers.dialler().trust("127.0.0.1", 0).context
+        made = run_forked("access", "init", "-d", str(site.path / "data"), "--json")
+        token, guarded = json.loads(made.stdout)["token"], papers.arguments()
+        watched = Watched(stack, site.path, *_COLLECTOR, *guarded, verify=tls)
+        watched.headers = {"authorization": f"Bearer {token}"}
+        site.env |= {"SS_GOVERN_TOKEN": token, "SS_GOVERN_TLS_CA": str(papers.ca)}
         watched.collectors(1)
         site.env |= {"SS_GOVERN_SERVER": watched.node.address, "SS_GOVERN_REPORT_INTERVAL": "0.5"}
         site.env |= {"SS_GOVERN_REPORT": "on", "SS_GOVERN_REPORT_TRACE_SHARE": "100%"}
         stack.callback(site.close)
-        registry = stack.enter_context(ssgovern.blocking.connect(watched.node.address))
+        registry = stack.enter_context(
+            ssgovern.blocking.connect(watched.node.address, tls=tls, token=token)
+        )
         callees = {"v1": HttpCallee("v1", 200), "v2": HttpCallee("v2", 503)}
         for name, each in callees.items():
             stack.callback(each.stop)
