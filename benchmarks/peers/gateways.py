@@ -1,0 +1,150 @@
+"""Other gateways, each set up for one route with a key and a limit that is never reached."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+
+KEY = "ssk_0123456789abcdefghijklmnopqrstuv"
+RATE = 1_000_000
+_CACHE = Path(__file__).resolve().parents[2] / ".bench" / "gateways"
+_TYPE = "type.googleapis.com/envoy.extensions.filters."
+_NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr;
+events {{ worker_connections 4096; }}
+http {{
+  access_log off; keepalive_requests 1000000000;
+  client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .;
+  scgi_temp_path .;
+  {}
+}}
+"""
+
+
+class Launch(NamedTuple):
+    """A command, and the files in its directory."""
+
+    argv: list[str]
+    files: Mapping[str, str] = {}
+
+
+def nginx_with(settings: str) -> Launch:
+    """Return nginx as one process. Raises FileNotFoundError, as all launches here do."""
+    argv = [_program("nginx"), "-p", ".", "-c", "nginx.conf", "-e", "stderr"]
+    return Launch(argv, {"nginx.conf": _NGINX.format(settings)})
+
+
+def _program(name: str) -> str:
+    if (path := shutil.which(name) or shutil.which(name, path="/usr/sbin")) is None:
+        raise FileNotFoundError(f"{name} is not installed")
+    return path
+
+
+def _nginx(port: int, upstream: int) -> Launch:
+    return nginx_with(f"""
+        map_hash_bucket_size 128; map $http_x_api_key $consumer {{ {KEY} partner; }}
+        limit_req_zone $server_port zone=all:1m rate={RATE}r/s;
+        upstream orders {{ server 127.0.0.1:{upstream}; keepalive 64; keepalive_requests {10**9}; }}
+        server {{ listen 127.0.0.1:{port}; location /api/ {{
+          if ($consumer = "") {{ return 401; }}
+          limit_req zone=all burst={RATE} nodelay;
+          proxy_http_version 1.1; proxy_set_header connection ""; proxy_set_header x-api-key "";
+          proxy_set_header consumer $consumer; proxy_pass http://orders/;
+        }} }}""")
+
+
+def _envoy(port: int, upstream: int) -> Launch:
+    def at(number: int) -> object:
+        return {"socket_address": {"address": "127.0.0.1", "port_value": number}}
+
+    def step(kind: str, **fields: object) -> object:
+        return {"name": kind, "typed_config": {"@type": _TYPE + kind, **fields}}
+
+    always = {"runtime_key": "always", "default_value": {"numerator": 100}}
+    route = {"match": {"prefix": "/api/"}, "route": {"cluster": "orders", "prefix_rewrite": "/"}}
+    manager = step(
+        "network.http_connection_manager.v3.HttpConnectionManager",
+        stat_prefix="http",
+        use_remote_address=True,
+        normalize_path=True,
+        merge_slashes=True,
+        route_config={"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]},
+        http_filters=[
+            step(
+                "http.api_key_auth.v3.ApiKeyAuth",
+                credentials=[{"key": KEY, "client": "partner"}],
+                key_sources=[{"header": "x-api-key"}],
+                forwarding={"header": "consumer", "hide_credentials": True},
+            ),
+            step(
+                "http.local_ratelimit.v3.LocalRateLimit",
+                stat_prefix="limit",
+                token_bucket={"max_tokens": RATE, "tokens_per_fill": RATE, "fill_interval": "1s"},
+                filter_enabled=always,
+                filter_enforced=always,
+            ),
+            step("http.router.v3.Router"),
+        ],
+    )
+    members = [{"lb_endpoints": [{"endpoint": {"address": at(upstream)}}]}]
+    resources = {
+        "listeners": [{"address": at(port), "filter_chains": [{"filters": [manager]}]}],
+        "clusters": [
+            {"name": "orders", "load_assignment": {"cluster_name": "orders", "endpoints": members}}
+        ],
+    }
+    argv = [str(find_envoy(None).path), "-c", "envoy.json", "--concurrency", "1"]
+    files = {"envoy.json": json.dumps({"static_resources": resources})}
+    return Launch([*argv, "--disable-hot-restart"], files)
+
+
+def _traefik(port: int, upstream: int) -> Launch:
+    if not (program := _CACHE / "traefik" / "bin" / "traefik").exists():
+        create = [_program("micromamba"), "create", "-qy", "-c", "conda-forge", "traefik=3"]
+        subprocess.run([*create, "-p", _CACHE / "traefik"], check=True)
+    rule = f"PathPrefix(`/api/`) && Header(`x-api-key`, `{KEY}`)"
+    http = {
+        "routers": {"api": {"rule": rule, "service": "orders", "middlewares": ["limit", "strip"]}},
+        "middlewares": {
+            "limit": {"rateLimit": {"average": RATE, "burst": RATE}},
+            "strip": {"stripPrefix": {"prefixes": ["/api"]}},
+        },
+        "services": {
+            "orders": {"loadBalancer": {"servers": [{"url": f"http://127.0.0.1:{upstream}"}]}}
+        },
+    }
+    argv = [str(program), f"--entrypoints.web.address=127.0.0.1:{port}"]
+    argv += ["--providers.file.filename=routes.yaml", "--global.checknewversion=false"]
+    return Launch(argv, {"routes.yaml": json.dumps({"http": http})})
+
+
+def _spring(port: int, upstream: int) -> Launch:
+    if not (jar := _CACHE / "spring" / "target" / "gateway-1.jar").exists():
+        maven, built = _program("mvn"), _CACHE / "spring"
+        shutil.copytree(Path(__file__).parent / "spring_gateway", built, dirs_exist_ok=True)
+        subprocess.run([maven, "-q", "-B", "package"], cwd=built, check=True)
+    route = {
+        "id": "api",
+        "uri": f"http://127.0.0.1:{upstream}",
+        "predicates[0]": "Path=/api/**",
+        "predicates[1]": f"Header=x-api-key,{KEY}",
+        "filters[0]": "StripPrefix=1",
+    }
+    argv = [_program("java"), "-jar", str(jar), "--server.address=127.0.0.1"]
+    prefix = "--spring.cloud.gateway.server.webflux.routes[0]"
+    return Launch(
+        [*argv, f"--server.port={port}", *(f"{prefix}.{k}={v}" for k, v in route.items())]
+    )
+
+
+ENVOY, SPRING = "Envoy by hand", "Spring Cloud Gateway"
+GATEWAYS: Mapping[str, Callable[[int, int], Launch]] = {
+    ENVOY: _envoy,
+    "nginx": _nginx,
+    "Traefik": _traefik,
+    SPRING: _spring,
+}
+"""Each takes its own port and the service's. A first launch installs the program in `.bench`."""
