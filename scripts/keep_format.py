@@ -7,6 +7,7 @@ writes these archives, or the named ones, with the version that is installed:
 - `alone`, `three`: one node and a cluster, with instances, an operator's override, configuration,
   and writes through the Consul and Eureka ports.
 - `processes`: a machine with two processes, and a rule document of each kind.
+- `transactions`: unfinished transactions of each pattern and outcomes, in a snapshot and the WAL.
 - `telemetry`: a collector's directory.
 
 `test_old_directories.py` and `test_old_telemetry.py` check their content.
@@ -32,6 +33,8 @@ import keep_telemetry_format
 import ssgovern
 from ssgovern import CheckState, HealthCheck
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 PORTS = (17690, 17692, 17694)
 """Stored in the cluster's metadata, so the test has to use the same ports."""
@@ -178,6 +181,39 @@ def keep_processes(target: Path) -> None:
         pack(root, target)
 
 
+async def transact(name: str) -> None:
+    """Leave a committing AT transaction, an undoing one with its lock, a saga and a message."""
+    async with ssgovern.connect(f"127.0.0.1:{PORTS[0]}", timeout=60.0) as registry:
+        coordinator, steps = Coordinator(registry.capability("transactions")), [("stock", b"1")]
+        for commit in (True, False):
+            xid = await coordinator.begin(name, 60)
+            number = (await coordinator.join(xid, "db", pb.AT, rows=[f"{name}:1"])).number
+            await coordinator.report(xid, number, "db", skip=False, payload=b"reported")
+            await coordinator.decide(xid, commit=commit)
+        await coordinator.begin_steps(f"{name}-saga", steps, 3600)
+        await coordinator.begin_steps(f"{name}-message", steps, 3600, check_resource="shop")
+        await coordinator.decide(f"{name}-message", commit=True)
+        await coordinator.begin_steps(f"{name}-settled", steps, 3600)
+        for action in (pb.InterveneRequest.ABORT, pb.InterveneRequest.SETTLE):
+            await coordinator.intervene(f"{name}-settled", action)
+
+
+def keep_transactions(target: Path) -> None:
+    """Pack a node that was stopped once, which writes snapshots, and then killed."""
+    with tempfile.TemporaryDirectory() as scratch:
+        root = Path(scratch)
+        (root / "1.toml").write_text(f"{SMALL}[listen]\nport = {PORTS[0]}\n[http]\nport = 0\n")
+        server = [*COMMAND, "server", "--config", str(root / "1.toml"), *NO_COLLECTOR]
+        server += ["--data-dir", str(root / "node-1")]
+        for name, ending in (("snapshot", signal.SIGTERM), ("wal", signal.SIGKILL)):
+            with subprocess.Popen(server, stdout=subprocess.DEVNULL) as process:
+                try:
+                    asyncio.run(transact(name))
+                finally:
+                    process.send_signal(ending)
+        pack(root, target)
+
+
 def pack(root: Path, target: Path) -> None:
     with tarfile.open(target, "w:xz") as archive:
         for path in sorted(root.iterdir()):
@@ -190,6 +226,7 @@ def main() -> None:
         "alone": partial(keep, nodes=1),
         "three": partial(keep, nodes=3),
         "processes": keep_processes,
+        "transactions": keep_transactions,
         "telemetry": keep_telemetry_format.keep,
     }
     folder = Path(sys.argv[1])

@@ -13,11 +13,14 @@ from typing import Any
 import pytest
 from archives import extract
 from clusters import Cluster, is_whole, until_status
+from forked import run_forked
 from processes import NodeProcess, free_port
+from transacting import coordinator_of, working
 
 import ssgovern
 from ssgovern import CheckState
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 FORMATS = Path(__file__).resolve().parent.parent / "formats"
 PORTS = (17690, 17692, 17694)
@@ -156,3 +159,33 @@ def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_
         asyncio.run(check())
     finally:
         machine.kill(signal.SIGTERM)
+
+
+@pytest.mark.parametrize("version", [each for each in VERSIONS if int(each) >= 5])
+def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
+    """Unfinished transactions keep their locks and end; `fsck` and `wal` read their entries."""
+    unpack(version, "transactions", tmp_path)
+    data_dir = str(tmp_path / "node-1")
+    assert run_forked("fsck", "--data-dir", data_dir).returncode == 0
+    records = run_forked("wal", "inspect", data_dir, "--records").stdout
+    assert "joined by db, with 1 locks" in records
+    node = NodeProcess(tmp_path / "node-1")
+
+    async def check() -> None:
+        async with ssgovern.connect(node.address, timeout=60.0) as registry:
+            coordinator = coordinator_of(registry)
+            [locked] = await coordinator.listings("locks", limit=10)
+            assert sorted(each.row for each in locked.locks) == ["snapshot:1", "wal:1"]
+            [listing] = await coordinator.listings("list", limit=10)
+            assert listing.total == 8
+            async with working(registry, "db", "stock") as orders:
+                for each in listing.transactions:
+                    status = await coordinator.status(each.status.id, wait_s=30)
+                    assert status.state in (pb.COMMITTING, pb.COMMITTED, pb.UNDONE)
+            assert orders.count("undo db") == 2
+
+    node.start()
+    try:
+        asyncio.run(check())
+    finally:
+        node.kill()

@@ -9,7 +9,7 @@ from pydantic import Field
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
-from ssgovern.api.http.parameters import Query
+from ssgovern.api.http.parameters import Ask, Query
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.transactions import bodies, limits
 from ssgovern.capabilities.transactions.ids import READ, SETTLE
@@ -18,7 +18,7 @@ from ssgovern.errors import ErrorCode
 from ssgovern.limits import HTTP_FORWARD_MS
 
 _NAMESPACE = f"{PREFIX}/namespaces/{{namespace}}"
-_ONE = f"{_NAMESPACE}/transactions/{{transaction}}"
+_ONE = f"{_NAMESPACE}/transactions/{{id}}"
 
 
 class RowLocksQuery(Query):
@@ -34,7 +34,7 @@ class TransactionsQuery(RowLocksQuery):
     stuck: bool = Field(default=False, description="only those that are stuck")
 
 
-class SettleQuery(Query):
+class SettleAsk(Ask):
     """Selects what to settle."""
 
     branch: str = Field(max_length=20, description="a branch's number, or all")
@@ -65,27 +65,32 @@ async def _locks(context: ApiContext, request: ApiRequest) -> Answer:
 
 async def _show(context: ApiContext, request: ApiRequest) -> Answer:
     operator = await _operator(context, request, READ)
-    return Answer(await operator.show(request.path["transaction"]))
+    return Answer(await operator.show(request.path["id"]))
 
 
 async def _intervene(action: str, context: ApiContext, request: ApiRequest) -> Answer:
     operator = await _operator(context, request, SETTLE)
-    branch = request.query.branch if isinstance(request.query, SettleQuery) else ""
-    status = await operator.intervene(request.path["transaction"], action, branch)
+    branch = request.body.branch if isinstance(request.body, SettleAsk) else ""
+    status = await operator.intervene(request.path["id"], action, branch)
     if branch:
         note_changed(request.scope, [(f"branch {branch}", "", "settled")])
     return Answer(status)
 
 
-def _intervention(action: str, summary: str, query: type[Query] = Query) -> Operation:
+def _intervention(action: str, summary: str, body: type[Ask] | None = None) -> Operation:
     return Operation(
         f"{action}Transaction",
         f"{_ONE}/{action}",
         summary,
         bodies.TransactionStatus,
         partial(_intervene, action),
-        query,
-        (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT, ErrorCode.UNSUPPORTED_TYPE),
+        body=body,
+        errors=(
+            *CHANGING,
+            ErrorCode.NOT_FOUND,
+            ErrorCode.REVISION_CONFLICT,
+            ErrorCode.UNSUPPORTED_TYPE,
+        ),
         method="POST",
         action=SETTLE,
         anywhere=True,
@@ -127,5 +132,5 @@ OPERATIONS = (
     ),
     _intervention("retry", "Send a transaction's orders again now"),
     _intervention("abort", "Undo an open transaction"),
-    _intervention("settle", "Mark a branch as handled by hand", SettleQuery),
+    _intervention("settle", "Mark a branch as handled by hand", SettleAsk),
 )

@@ -115,9 +115,9 @@ TEXTS = {
         "reads, retries, aborts and settles transactions",
         "查看事务及其载荷；重试、中止和人工了结事务",
     ),
-    "done_retry_transactions": ("retried the transaction {name}", "重试了事务 {name}"),
-    "done_abort_transactions": ("aborted the transaction {name}", "中止了事务 {name}"),
-    "done_settle_transactions": ("settled the transaction {name}", "人工了结了事务 {name}"),
+    "done_retry_transactions": ("Retry the transaction {name}", "重试事务 {name}"),
+    "done_abort_transactions": ("Abort the transaction {name}", "中止事务 {name}"),
+    "done_settle_transactions": ("Settle the transaction {name}", "人工了结事务 {name}"),
     **{f"transactions_{key}": text for key, text in _OWN.items()},
 }
 

@@ -1,0 +1,108 @@
+"""The coordinator of one node: what open transactions cost, and that ended ones cost nothing."""
+
+import asyncio
+import os
+import signal
+import sys
+import time
+from collections.abc import Awaitable, Callable
+
+import ssgovern
+from benchmarks.bench import OURS, Bench, Case
+from benchmarks.contender import HOST, free_port, running
+from benchmarks.cpu import resident_bytes, scheduled_s
+from benchmarks.load import LoadError
+from benchmarks.report import Figure, Result, Unit
+from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.worker import Worker
+from ssgovern.runtime.tasks import cancelled
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+_OPEN, _AT_ONCE = 100_000, 256
+_DATABASE = "jdbc:postgresql://db.example.com:5432/shop"
+_RESTARTING = 'while true; do "$@" & echo $! > pid; trap "kill $!; wait; exit" TERM; wait; done'
+"""Starts the node again when it is killed, because `running` owns its directory."""
+
+
+async def _each(count: int, act: Callable[[int], Awaitable[None]]) -> None:
+    numbers = iter(range(count))
+
+    async def client() -> None:
+        for number in numbers:
+            await act(number)
+
+    await asyncio.gather(*(client() for _ in range(_AT_ONCE)))
+
+
+async def _confirm(_order: pb.Order) -> tuple[pb.Result, str]:
+    return pb.OK, ""
+
+
+async def _unfinished(coordinator: Coordinator) -> int:
+    return sum(each.total for each in await coordinator.listings("list"))
+
+
+async def open_transactions(bench: Bench) -> list[Result]:
+    """Open AT transactions of one branch and one lock; kill the node; commit them; run more."""
+    count, place, port = 2_000 if bench.quick else _OPEN, bench.place(OURS), free_port()
+    argv = ["sh", "-c", _RESTARTING, "sh", sys.executable, "-m", "ssgovern.cli.main", "server"]
+    argv += ["--data-dir", "data", "--listen-port", str(port), "--http-port", "0"]
+    argv += ["--telemetry-start", "never"]
+    xids: list[str] = []
+
+    def pid() -> int:
+        return int((place.directory / "pid").read_text())
+
+    async def begin(number: int, branches: int = 1) -> str:
+        xid = await coordinator.begin("transfer", 3600)
+        for branch in range(branches):
+            await coordinator.join(xid, _DATABASE, pb.AT, rows=[f"accounts{branch}:{number}"])
+        return xid
+
+    async def leave_open(number: int) -> None:
+        xids.append(await begin(number))
+
+    async def commit(number: int) -> None:
+        await coordinator.decide(xids[number], commit=True)
+
+    async def transfer(number: int) -> None:
+        await coordinator.decide(await begin(number, 2), commit=True)
+
+    async def until_ended() -> None:
+        while await _unfinished(coordinator):
+            await asyncio.sleep(0.05)
+
+    async with running(argv, place), ssgovern.connect(f"{HOST}:{port}", timeout=120.0) as registry:
+        coordinator = Coordinator(registry.capability("transactions"))
+        await until_ended()
+        empty_bytes = resident_bytes(pid())
+        await _each(count, leave_open)
+        open_bytes = resident_bytes(pid()) - empty_bytes
+        began = time.perf_counter()
+        os.kill(pid(), signal.SIGKILL)
+        if await _unfinished(coordinator) != count:
+            raise LoadError("the restarted node lacks transactions")
+        restart_s = time.perf_counter() - began
+        worker = Worker(coordinator.client, _confirm, room=_AT_ONCE)
+        worker.offer([pb.Offer(namespace=registry.namespace, resource=_DATABASE)])
+        working = asyncio.create_task(worker.run())
+        await _each(count, commit)
+        await until_ended()
+        before_bytes, cpu_s, more = resident_bytes(pid()), scheduled_s(pid()), count // 2
+        await _each(more, transfer)
+        await until_ended()
+        ended_bytes = max(resident_bytes(pid()) - before_bytes, 0) / more
+        rate = more / (scheduled_s(pid()) - cpu_s)
+        await cancelled(working)
+    rows: list[tuple[str, float, Unit]] = [
+        (f"memory of {count:,} open ones, each with a branch and a lock", open_bytes, "bytes"),
+        ("from kill -9 until a client lists them again", restart_s, "s"),
+        (f"growth of memory for each of {more:,} further ones that end", ended_bytes, "bytes"),
+        ("two AT branches, by the node's CPU time", rate, "/s"),
+    ]
+    return [
+        Result(f"Transactions: {what}", {OURS: Figure(value, unit)}) for what, value, unit in rows
+    ]
+
+
+CASES = [Case("open-transactions", open_transactions)]

@@ -1,0 +1,155 @@
+"""An operator's way through stuck transactions: commands, HTTP, the console and a restore."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+from urllib.parse import quote
+
+import httpx
+import pytest
+from forked import run_forked
+from playwright.sync_api import Browser, Page, expect
+from processes import NodeProcess
+from test_console_log_in import ADMIN, Guarded, enter
+from transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, working
+
+import ssgovern
+from ssgovern.errors import RevisionConflictError
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
+SAGA = "order/<i>1</i>"
+STEPS = [("stock.reserve", b'{"sku": "<b>7</b>"}'), ("payments.charge", b"")]
+T = TypeVar("T")
+
+
+class Bank(NamedTuple):
+    """A node with a saga that lacks its workers, and a stuck transfer."""
+
+    site: Guarded
+    xid: str
+
+    def command(self, *words: str) -> str:
+        done = run_forked(*words, "-s", self.site.node.address, "--token", self.site.token)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+
+def in_thread(work: Coroutine[None, None, T]) -> T:
+    """Run a coroutine; Playwright occupies this thread's event loop."""
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(asyncio.run, work).result()
+
+
+@pytest.fixture(scope="module")
+def bank(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
+    one = Guarded(tmp_path_factory.mktemp("bank"))
+
+    async def fill() -> str:
+        async with ssgovern.connect(one.node.address, token=one.token, timeout=60.0) as registry:
+            await coordinator_of(registry).begin_steps(SAGA, STEPS, WEEK_S)
+            return await stuck_transfer(registry, f"00-{TRACE}-00f067aa0ba902b7-01")
+
+    try:
+        one.node.start()
+        yield Bank(one, in_thread(fill()))
+    finally:
+        one.node.kill()
+
+
+def test_commands_and_http_show_what_is_stuck(bank: Bank) -> None:
+    """Both name the cause and the holder of a row, and reject what would reverse a decision."""
+    listed = bank.command("transactions", "list")
+    assert listed.index(bank.xid) < listed.index(SAGA)
+    assert "no worker serves stock.reserve" in listed
+    assert SAGA not in bank.command("transactions", "list", TRACE)
+    assert "accounts:8" in bank.command("transactions", "show", bank.xid)
+    [lock] = json.loads(bank.command("transactions", "locks", "accounts:7", "--json"))["locks"]
+    assert (lock["holder"], lock["holder_state"]) == (bank.xid, "undoing")
+    url, headers = (
+        f"http://127.0.0.1:{bank.site.http_port}",
+        {"authorization": f"Bearer {bank.site.token}"},
+    )
+    with httpx.Client(base_url=url, headers=headers, timeout=60) as http:
+        api = "/api/v1/namespaces/default/transactions"
+        assert [each["id"] for each in http.get(f"{api}?stuck=true").json()["transactions"]] == [
+            bank.xid
+        ]
+        refused = http.post(f"{api}/{quote(SAGA, safe='')}/settle", json={"branch": "all"})
+        assert "abort it first" in refused.json()["detail"]
+        assert http.get(f"{api}/nothing").status_code == 404
+        assert "ssgovern_transactions_stuck 1.0" in http.get("/metrics").text
+
+
+def test_a_restore_holds_orders_until_a_retry(bank: Bank, tmp_path: Path) -> None:
+    """The restored node keeps the locks, accepts no decision, and sends nothing by itself."""
+    backup = str(tmp_path / "backup")
+    bank.command("backup", backup)
+    assert "2 held" in run_forked("restore", backup, "--data-dir", str(tmp_path / "node")).stdout
+    node = NodeProcess(tmp_path / "node")
+
+    async def check() -> None:
+        async with (
+            ssgovern.connect(node.address, token=bank.site.token, timeout=60.0) as registry,
+            working(registry, "stock.reserve", "payments.charge") as orders,
+        ):
+            coordinator = coordinator_of(registry)
+            assert await coordinator.check_locks(DATABASE, ["accounts:7"]) is not None
+            with pytest.raises(RevisionConflictError, match="restored from a backup"):
+                await coordinator.decide(SAGA, commit=False)
+            await coordinator.begin_steps("new", STEPS[1:], 60, wait_s=30)
+            assert orders == ["do payments.charge"]
+            retry = (
+                "transactions",
+                "retry",
+                "--all",
+                "-s",
+                node.address,
+                "--token",
+                bank.site.token,
+            )
+            assert "retried 2" in (await asyncio.to_thread(run_forked, *retry)).stdout
+            assert (await coordinator.status(SAGA, wait_s=30)).state == pb.COMMITTED
+
+    node.start()
+    try:
+        in_thread(check())
+    finally:
+        node.kill()
+
+
+def test_the_console_leads_from_a_lock_to_its_end(
+    bank: Bank, browser: Browser, shot: Callable[[Page, str], None]
+) -> None:
+    """The holder's page shows each branch; settling them frees the rows, and is audited."""
+    url = f"http://127.0.0.1:{bank.site.http_port}"
+    with browser.new_context(base_url=url, locale="en-US") as context:
+        page = context.new_page()
+        enter(page, "admin", ADMIN)
+        page.get_by_role("link", name="Transactions").click()
+        expect(page.locator("#tx-table")).to_contain_text("2 unfinished, 1 stuck")
+        shot(page, "transactions")
+        page.get_by_role("link", name=SAGA).click()
+        expect(page.locator("#tx-one")).to_contain_text('"<b>7</b>"')
+        page.goto(page.url + "?lang=zh")
+        expect(page.locator("#tx-one")).to_contain_text("没有执行方处理 stock.reserve")
+        shot(page, "transaction.zh-CN")
+        page.goto("/transactions?lang=en")
+        page.locator("#tx-locks a").first.click()
+        expect(page.locator("#tx-trace")).to_have_attribute(
+            "href", f"/telemetry/traces/{TRACE}?ns=default"
+        )
+        shot(page, "transaction")
+        for left in (1, 0):
+            page.get_by_role("button", name="Settle").last.click()
+            page.locator("#ask [value=yes]").click()
+            expect(page.get_by_role("button", name="Settle")).to_have_count(left)
+        expect(page.locator("#tx-one")).to_contain_text("undone")
+        page.goto("/audit")
+        expect(page.locator("main")).to_contain_text(f"Settle the transaction {bank.xid}")
+    assert json.loads(bank.command("transactions", "locks", "--json"))["total"] == 0
