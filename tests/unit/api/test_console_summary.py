@@ -99,7 +99,7 @@ def test_concurrent_pages_share_one_query() -> None:
     """Pages that need the same data concurrently share one query to the nodes."""
 
     class Slow(FarNodes):
-        async def audit(self, who: str, after: str, limit: int) -> AuditPage:
+        async def audit(self, who: str, after: str, limit: int, before_ms: int = 0) -> AuditPage:
             self.asked.append(MessageType.AUDIT)
             await asyncio.sleep(0.01)
             return await super().audit(who, after, limit)
@@ -110,7 +110,7 @@ def test_concurrent_pages_share_one_query() -> None:
         queries = QueryCache(cast("ClusterClient", nodes))
         async with TaskGroup() as pages:
             for _ in range(10):
-                pages.create_task(queries.audit("", ""))
+                pages.create_task(queries.audit("", "", 0))
 
     in_loop(ask)
     assert nodes.asked == [MessageType.AUDIT]
