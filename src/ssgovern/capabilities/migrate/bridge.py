@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from ssgovern.capabilities.migrate.copies import SideInstance
+from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import (
@@ -17,6 +17,7 @@ from ssgovern.capabilities.migrate.sides.side import (
     NameFilter,
     OldRegistryDownError,
     RegistrySide,
+    RegistrySource,
     for_each,
 )
 from ssgovern.cli.output import counted
@@ -27,7 +28,7 @@ from ssgovern.runtime.tasks import TaskGroup
 class BridgeDirection(NamedTuple):
     """One direction of a bridge: instances are copied from `source` to `target`."""
 
-    source: RegistrySide
+    source: RegistrySource
     target: RegistrySide
     mirror: Mirror
 
@@ -55,6 +56,14 @@ class Bridge:
         self._progress = progress
         self._is_dry = is_dry
         self._sides = (directions[0].source, directions[0].target)
+        self._is_in_step = False
+        self._refused: set[tuple[str, ServiceAddress]] = set()
+        """The copies that a target has rejected, each with the title of that target."""
+
+    @property
+    def is_in_step(self) -> bool:
+        """Whether the latest step read both registries and wrote every change."""
+        return self._is_in_step
 
     def summary(self) -> str:
         """Describe the copies that the bridge keeps."""
@@ -71,11 +80,14 @@ class Bridge:
         the error is raised. If `is_first` is set, the error is raised unless it is an outage.
         """
         lists = await self._read_both(must_read=must_read, is_first=is_first)
+        self._is_in_step = None not in lists.values()
         now_s = asyncio.get_running_loop().time()
         async with TaskGroup() as tasks:
             for each in self._directions:
                 changes = each.mirror.plan(lists[each.source], lists[each.target], now_s)
                 self._report_held(each)
+                if self._is_in_step:
+                    self._forget_refusals(each.target, changes)
                 tasks.create_task(self._apply(each, changes))
 
     async def remove_copies(self) -> None:
@@ -111,8 +123,8 @@ class Bridge:
 
     async def _read_both(
         self, *, must_read: bool, is_first: bool
-    ) -> dict[RegistrySide, list[SideInstance] | None]:
-        async def read(side: RegistrySide) -> list[SideInstance] | None:
+    ) -> dict[RegistrySource, list[SideInstance] | None]:
+        async def read(side: RegistrySource) -> list[SideInstance] | None:
             try:
                 listed = await side.read(self._wanted)
             except FAILURES as error:
@@ -127,6 +139,10 @@ class Bridge:
                     each.mirror.on_listed(listed, asyncio.get_running_loop().time())
             return listed
 
+        if len(self._directions) == 1:
+            # Read the target first. A list of the source that is older than the target's would
+            # make this bridge undo what a second bridge has just written.
+            return {side: await read(side) for side in reversed(self._sides)}
         return dict(zip(self._sides, await for_each(self._sides, read), strict=True))
 
     async def _apply(
@@ -141,10 +157,12 @@ class Bridge:
                 if not self._is_dry and not await _write(target, change):
                     return
             except FAILURES as error:
+                self._is_in_step = False
                 if is_outage(error):
                     raise
                 text = f"cannot write {copy.service} {copy.instance.address} to {target.title}"
                 self._progress.problem(subject, f"{text}: {_explained(error)}")
+                self._refused.add(subject)
                 return
             mirror.on_applied(change, asyncio.get_running_loop().time())
             self._progress.solved(subject)
@@ -157,6 +175,14 @@ class Bridge:
             self._progress.problem(("write", target.title), text)
         else:
             self._progress.solved(("write", target.title))
+
+    def _forget_refusals(self, target: RegistrySide, changes: Sequence[CopyChange]) -> None:
+        """End the problems of rejected copies that are no longer wanted."""
+        wanted = {each.copy.key for each in changes}
+        for subject in [it for it in self._refused if it[0] == target.title]:
+            if subject[1] not in wanted:
+                self._refused.remove(subject)
+                self._progress.solved(subject)
 
     def _report_held(self, direction: BridgeDirection) -> None:
         source, target, mirror = direction

@@ -31,14 +31,18 @@ _CREDENTIALS_BYTES_MAX = 16 << 10
 _NAME_CHARS_MAX = 64
 
 
-def _seconds(name: str, default: float, least: float, most: float, text: str) -> Callable[[F], F]:
+def seconds_option(
+    name: str, default: float, least: float, most: float, text: str
+) -> Callable[[F], F]:
+    """Declare an option that takes a number of seconds."""
     kind = click.FloatRange(least, most)
     return click.option(
         name, type=kind, default=default, show_default=True, metavar="SECONDS", help=text
     )
 
 
-def _patterns(name: str, variable: str, text: str) -> Callable[[F], F]:
+def patterns_option(name: str, variable: str, text: str) -> Callable[[F], F]:
+    """Declare a repeatable option that takes a pattern."""
     return click.option(
         name, variable, multiple=True, metavar="PATTERN", help=f"{text} Repeatable."
     )
@@ -48,8 +52,8 @@ def _bridge_options(function: F) -> F:
     ttl_s = limits.LEASE_TTL_MS_MIN / 1000, limits.LEASE_TTL_MS_MAX / 1000
     declared: list[Callable[[F], F]] = [
         click.argument("url"),
-        _patterns("--service", "services", "Only the services that match, such as 'shop-*'."),
-        _patterns("--skip", "skipped", "Leave out the services that match."),
+        patterns_option("--service", "services", "Only the services that match, such as 'shop-*'."),
+        patterns_option("--skip", "skipped", "Leave out the services that match."),
         click.option(
             "--direction",
             type=click.Choice(["both", "in", "out"]),
@@ -60,9 +64,11 @@ def _bridge_options(function: F) -> F:
         click.option("--dry-run", is_flag=True, help="Show the difference and change nothing."),
         click.option("--once", is_flag=True, help="Apply the difference once, and exit."),
         click.option("--remove-copies", is_flag=True, help="Remove the copies, and exit."),
-        _seconds("--interval", 3.0, 0.05, 3600, "Time between comparisons."),
-        _seconds("--ttl", 120.0, *ttl_s, "How long copies outlive the bridge."),
-        _seconds("--hold", 90.0, 0, 86_400, "Delay of removals after an outage or a mass loss."),
+        seconds_option("--interval", 3.0, 0.05, 3600, "Time between comparisons."),
+        seconds_option("--ttl", 120.0, *ttl_s, "How long copies outlive the bridge."),
+        seconds_option(
+            "--hold", 90.0, 0, 86_400, "Delay of removals after an outage or a mass loss."
+        ),
         click.option(
             "--name",
             default="",
@@ -115,7 +121,9 @@ async def from_eureka(target: Target, /, url: str, **given: Any) -> int:
 
 @migrate.command("from-nacos")
 @_bridge_options
-@_patterns("--config", "items", "Also copy the configuration whose data ids match; '*' for all.")
+@patterns_option(
+    "--config", "items", "Also copy the configuration whose data ids match; '*' for all."
+)
 @click.option("--nacos-namespace", metavar="ID", help="[default: like --namespace, or public]")
 @click.option("--nacos-group", metavar="NAME", help="[default: like --group, or DEFAULT_GROUP]")
 @client_command
@@ -157,7 +165,7 @@ async def from_nacos(
 
 @migrate.command("from-consul")
 @_bridge_options
-@_patterns("--config", "items", "Also copy the KV keys that match; '*' for all.")
+@patterns_option("--config", "items", "Also copy the KV keys that match; '*' for all.")
 @click.option(
     "--kv-group",
     default=DEFAULT_GROUP,

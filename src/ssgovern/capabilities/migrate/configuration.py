@@ -37,7 +37,9 @@ class ItemCopier:
         progress: BridgeProgress,
         *,
         is_dry: bool = False,
+        title: str = "ss-govern",
     ) -> None:
+        self._title = title
         self._source = source
         self._ours = ours
         self._origin = origin
@@ -49,14 +51,15 @@ class ItemCopier:
         and its version in ss-govern, as they were when it was handled.
         """
 
-    async def step(self) -> None:
-        """Compare both sides once, and publish the items that may be copied."""
+    async def step(self) -> bool:
+        """Publish the items that may be copied; return whether both sides could be compared."""
         try:
             await self._compare()
         except FAILURES as error:
             self._progress.problem("items", f"cannot copy configuration: {error}")
-        else:
-            self._progress.solved("items", "configuration is copied again")
+            return False
+        self._progress.solved("items", "configuration is copied again")
+        return True
 
     async def _compare(self) -> None:
         old = {(it.group, it.name): it for it in await self._source.read_items(self._wanted)}
@@ -67,7 +70,7 @@ class ItemCopier:
             del self._settled[group, name]
             self._progress.solved((group, name))
             self._progress.note(
-                f"config {group}/{name} is gone from {self._origin} and stays in ss-govern;"
+                f"config {group}/{name} is gone from {self._origin} and stays in {self._title};"
                 " `ss-govern config delete` deletes it"
             )
 
@@ -104,7 +107,7 @@ class ItemCopier:
                 (old.group, old.name),
                 f"config {old.group}/{old.name} differs from {self._origin} and is not"
                 f" overwritten, because it was {'deleted' if ours.deleted else 'changed'} in"
-                " ss-govern; make both sides equal, and later changes are copied again",
+                f" {self._title}; make both sides equal, and later changes are copied again",
             )
         elif step is not ItemStep.NONE:
             detail = (
@@ -116,7 +119,8 @@ class ItemCopier:
                 published = await self._publish(old, ours, step)
                 waits = published.proposal and not published.version
                 detail += ", awaits approval" if waits else f", version {published.version}"
-            self._progress.item("add" if ours is None else "change", old.group, old.name, detail)
+            action = "add" if ours is None else "change"
+            self._progress.item(action, old.group, old.name, detail, self._title)
             if old.is_secret and ours is not None and not ours.secret:
                 self._progress.note(
                     f"config {old.group}/{old.name} has earlier versions in clear;"

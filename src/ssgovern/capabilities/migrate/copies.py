@@ -58,6 +58,8 @@ class SideInstance:
 
     service: str
     instance: Instance
+    foreign: tuple[str, bytes] | None = None
+    """The protocol and the document that one of our ports stored with the instance."""
 
     @property
     def key(self) -> ServiceAddress:
@@ -86,6 +88,8 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
     old = original.instance
     metadata = {key: value for key, value in old.metadata.items() if key not in MARKS}
     state = [old.id, old.weight, old.status, old.healthy, old.enabled, old.zone, old.version]
+    if original.foreign:
+        state += [original.foreign[0], original.foreign[1].hex()]
     marks = {
         ORIGIN: origin,
         ORIGINAL_ID: original.original_id,
@@ -100,7 +104,7 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
         registered_at_ms=0,
         lease_ms=0,
     )
-    return SideInstance(original.service, instance)
+    return replace(original, instance=instance)
 
 
 def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:

@@ -19,7 +19,9 @@ _PROBLEMS_MAX = 10_000
 class BridgeProgress:
     """One line for each change. A problem is printed only once, when it begins."""
 
-    def __init__(self, *, as_json: bool, with_time: bool) -> None:
+    def __init__(self, *, as_json: bool, with_time: bool, site: str = "") -> None:
+        self._site = site
+        """The site that all lines are about, if one process runs several bridges."""
         self._as_json = as_json
         self._with_time = with_time
         self._problems: dict[object, str] = {}
@@ -29,6 +31,10 @@ class BridgeProgress:
     def problems(self) -> int:
         """The number of unresolved problems."""
         return len(self._problems)
+
+    def unresolved(self) -> list[str]:
+        """Return the texts of the unresolved problems, oldest first."""
+        return list(self._problems.values())
 
     def instance(self, target: str, change: CopyChange, why_removed: str = "") -> None:
         """Print a change to a copy."""
@@ -44,14 +50,14 @@ class BridgeProgress:
         fields = {"service": copy.service, "address": copy.instance.address}
         self._change(action, target, fields, detail)
 
-    def item(self, action: str, group: str, name: str, detail: str) -> None:
+    def item(self, action: str, group: str, name: str, detail: str, target: str) -> None:
         """Print a change to a configuration item."""
-        self._change(action, "ss-govern", {"config": f"{group}/{name}"}, detail)
+        self._change(action, target, {"config": f"{group}/{name}"}, detail)
 
     def note(self, text: str) -> None:
         """Print a sentence about the bridge itself."""
         if self._as_json:
-            print_json({"note": text}, stream=sys.stderr)
+            print_json({**self._about(), "note": text}, stream=sys.stderr)
         else:
             click.echo(self._stamped(text), err=True)
 
@@ -60,8 +66,8 @@ class BridgeProgress:
         if subject not in self._problems:
             if len(self._problems) >= _PROBLEMS_MAX:
                 del self._problems[next(iter(self._problems))]
-            self._problems[subject] = text
             self.note(text)
+        self._problems[subject] = text
 
     def solved(self, subject: object, text: str = "") -> None:
         """Record that the problem with `subject` is solved. Print `text` if there was a problem."""
@@ -71,13 +77,18 @@ class BridgeProgress:
     def _change(self, action: str, target: str, fields: dict[str, str], detail: str) -> None:
         self.changes += 1
         if self._as_json:
-            print_json({"action": action, "in": target, **fields, "detail": detail})
+            print_json(
+                {**self._about(), "action": action, "in": target, **fields, "detail": detail}
+            )
         else:
             subject = " ".join(["config"] * ("config" in fields) + [*fields.values()])
             click.echo(self._stamped(f"{_SIGNS[action]} in {target}: {subject} ({detail})"))
 
+    def _about(self) -> dict[str, str]:
+        return {"site": self._site} if self._site else {}
+
     def _stamped(self, text: str) -> str:
-        shown = visible(text)
+        shown = visible(f"[{self._site}] {text}" if self._site else text)
         return f"{datetime.now().astimezone():%H:%M:%S} {shown}" if self._with_time else shown
 
 

@@ -175,9 +175,9 @@ async def _run_until_cancelled(
             await bridge.step(is_first=True)
             progress.note(bridge.summary())
             if copier is not None:
-                tasks.create_task(_repeat(copier.step, _ITEM_INTERVALS * options.interval))
+                tasks.create_task(repeat(copier.step, _ITEM_INTERVALS * options.interval))
             await asyncio.sleep(options.interval)
-            await _repeat(bridge.step, options.interval)
+            await repeat(bridge.step, options.interval)
     except ExceptionGroup as group:
         # Unwrap the error that the first step raises for a wrong URL or wrong credentials.
         if len(group.exceptions) == 1 and isinstance(group.exceptions[0], FAILURES):
@@ -185,7 +185,8 @@ async def _run_until_cancelled(
         raise
 
 
-async def _repeat(step: Callable[[], Awaitable[None]], pause_s: float) -> NoReturn:
+async def repeat(step: Callable[[], Awaitable[object]], pause_s: float) -> NoReturn:
+    """Run a step until cancelled, with a pause after each run."""
     while True:
         await step()
         await asyncio.sleep(pause_s)

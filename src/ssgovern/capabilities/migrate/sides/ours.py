@@ -144,9 +144,10 @@ class OurSide:
         return [copy for copy in copies if not outcomes[copy.service]]
 
     async def _register(self, copy: SideInstance, instance: Instance) -> native_pb2.RegisterResult:
-        return await self._registrar.register(
-            self._key(copy), instance_to_wire(instance), self._lease(copy)
-        )
+        message = instance_to_wire(instance)
+        if copy.foreign:
+            message.foreign.protocol, message.foreign.document = copy.foreign
+        return await self._registrar.register(self._key(copy), message, self._lease(copy))
 
     def _key(self, copy: SideInstance) -> ServiceKey:
         return valid_key(self._namespace, self._group, copy.service)

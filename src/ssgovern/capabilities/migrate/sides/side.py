@@ -52,17 +52,22 @@ def _matches(name: str, patterns: Sequence[str]) -> bool:
     return any(fnmatchcase(name.casefold(), each.casefold()) for each in patterns)
 
 
-class RegistrySide(Protocol):
+class RegistrySource(Protocol):
+    """A registry whose instances can be read."""
+
+    title: str
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return all instances of the wanted services, or raise; never a partial list."""
+
+
+class RegistrySide(RegistrySource, Protocol):
     """One of the two registries of a migration.
 
     A copied instance expires in that registry unless it is renewed.
     """
 
-    title: str
     traits: TargetTraits
-
-    async def read(self, wanted: NameFilter) -> list[SideInstance]:
-        """Return all instances of the wanted services, or raise; never a partial list."""
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Create or replace the copy of an instance from the other registry.
