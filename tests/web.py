@@ -44,7 +44,7 @@ from ssgovern.transport.shares import Shares
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import error_from_message, instance_from_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import configuration_pb2, native_pb2
+from ssgovern.wire.pb import configuration_pb2, native_pb2, transactions_pb2
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
 CLUSTER = bytes(range(1, 17))
@@ -360,6 +360,21 @@ class FarCapability(CapabilityClient):
         """Do nothing: there are no subscriptions."""
 
 
+class FarTransactions(FarCapability):
+    """A coordinator in which every id names the same stuck transaction."""
+
+    async def ask(self, operation: str, request: Message, answer: type[M], **said: Any) -> M:
+        pb = transactions_pb2
+        seen = pb.Seen(
+            status=pb.Status(id="a", state=pb.UNDOING, stuck=True),
+            transaction=pb.Transaction(id="a", state=pb.UNDOING, began_ms=1),
+        )
+        seen.transaction.branches.add(number=1, resource="bank", payload=b"\xff", rows=["t:1"])
+        lock = pb.Lock(resource="bank", row="t:1", holder="a", holder_state=pb.UNDOING)
+        listing = pb.Listing(transactions=[seen], locks=[lock], total=1)
+        return next(each for each in (seen, seen.status, listing) if isinstance(each, answer))
+
+
 class FarClient:
     """A fake of the cluster client's `Registry`, for operations beyond single requests."""
 
@@ -379,7 +394,8 @@ class FarClient:
         return ssgovern.Configuration(FarCapability(self._nodes, self._namespace))
 
     def capability(self, name: str) -> FarCapability:
-        return FarCapability(self._nodes, self._namespace)
+        kind = FarTransactions if name == "transactions" else FarCapability
+        return kind(self._nodes, self._namespace)
 
     async def sessions(self, **query: Any) -> SessionPage:
         return self._nodes.sessions
