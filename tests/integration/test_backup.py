@@ -115,6 +115,35 @@ def test_writes_acknowledged_before_a_backup_are_restored(
 
 
 @pytest.mark.timeout(180)
+def test_cluster_settings_return_with_the_cluster(three: Cluster, tmp_path: Path) -> None:
+    """Both kinds of backup hold the settings, and the restored node founds with them."""
+    flags = "--copies 2 --min-in-sync 1 --moves-max 5 --fence-after-ms 9000 --lost-after-ms 70000"
+    again = Cluster(tmp_path / "again", 3)
+
+    async def settings_of(cluster: Cluster, *changes: str) -> object:
+        async with cluster.connect() as registry:
+            await until_status(registry, is_whole(3))
+            await commanded("cluster", "settings", "-s", cluster.addresses[0], *changes)
+            await until_status(registry, lambda status: status.moves_max == 5)
+        shown = await commanded("cluster", "settings", "-s", cluster.addresses[0], "--json")
+        return json.loads(shown)
+
+    before = asyncio.run(settings_of(three, *flags.split()))
+    summary = command("backup", tmp_path / "online.ssgb", "-s", three.addresses[0])
+    assert flags in summary
+    assert "the cluster secret" in summary
+    three.kill()
+    directories = [f"--data-dir={node.data_dir}" for node in three.nodes.values()]
+    assert flags in command("backup", tmp_path / "offline.ssgb", *directories)
+    command("restore", tmp_path / "offline.ssgb", "--data-dir", again.nodes[1].data_dir)
+    try:
+        again.start()
+        assert asyncio.run(settings_of(again)) == before
+    finally:
+        again.kill()
+
+
+@pytest.mark.timeout(240)
 def test_clients_resynchronize_after_a_restore(nodes: list[NodeProcess], tmp_path: Path) -> None:
     """After a restore, a client refreshes its list and re-registers without a failed call."""
     file, old, new = tmp_path / "b.ssgb", tmp_path / "old", tmp_path / "new"

@@ -146,7 +146,7 @@ class Manifest:
     epoch_max: int = 0
     """The highest shard epoch known to the node or cluster that was backed up."""
     cluster: Mapping[str, object] = field(default_factory=dict)
-    """The source cluster's nodes and settings, for display only; may be empty."""
+    """The source cluster's nodes, for display, and its settings; may be empty."""
     access: AccessSaved | None = None
     access_missing: str = ""
     """The reason why the backup lacks users, tokens and roles, if any. Always empty in format 1."""

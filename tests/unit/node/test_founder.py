@@ -102,6 +102,18 @@ def test_all_access_comes_along_before_there_is_a_cluster(access: AccessState) -
 
 def test_a_new_cluster_starts_with_all_features() -> None:
     """A new cluster starts with the latest apply version and the `config` capability enabled."""
-    settings = settings_at_founding(ServerConfig(), 3)
+    settings = settings_at_founding(ServerConfig(), 3, {})
     assert settings.apply_version == APPLY_VERSION
     assert settings.capabilities == ("config", "transactions")
+
+
+def test_restored_copies_apply_only_to_a_cluster_of_the_same_size(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """The single copy of one machine's processes does not become that of three servers."""
+    saved = {"copies": 1, "min_in_sync": 1, "moves_max": 5, "candidates": [1]}
+    same = settings_at_founding(ServerConfig(), 1, saved)
+    assert (same.copies, same.moves_max, caplog.text) == (1, 5, "")
+    larger = settings_at_founding(ServerConfig(), 3, saved)
+    assert (larger.copies, larger.moves_max) == (ServerConfig().copies_at_founding, 5)
+    assert "ss-govern cluster settings --copies 1 --min-in-sync 1" in caplog.text

@@ -34,6 +34,7 @@ from ssgovern.model import SHARDS, NodeId
 from ssgovern.node.config.processes import directory_of, find_directories
 from ssgovern.node.offline.backup import finish, longest_of, read_directory, write_states
 from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access, write_access
+from ssgovern.node.offline.backup_settings import as_flags, settings_in, settings_of
 from ssgovern.node.offline.restore import restore_backup
 from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers
@@ -41,6 +42,8 @@ from ssgovern.storage.backup import Backup, BackupWriter, Manifest, remove_lefto
 _SHARD_TIMEOUT_S = 60.0
 """How long to retry a shard that is moving or has no primary before the backup fails."""
 _RETRY_PAUSE_S = 0.2
+_ALSO_IN_IT = "overrides, configuration, rules, consumers, silences, rollouts, transactions"
+_NOT_IN_IT = "configuration files, certificates, keys, the cluster secret, audit files, telemetry"
 
 _BACKUP_HELP = """\b
 Examples:
@@ -121,6 +124,10 @@ def facts_of(file: Path, manifest: Manifest, size_bytes: int) -> dict[str, str |
         "shards": Cell(f"{len(manifest.shards)} of {SHARDS}", "warn" if missing else ""),
         "instances": f"{manifest.instances:,}",
         "access": Cell(access_text(manifest), "warn" if manifest.access is None else ""),
+        "settings": as_flags(settings_in(manifest.cluster))
+        or "none: only a cluster's candidates have cluster settings",
+        "also in it": _ALSO_IN_IT,
+        "not in it": _NOT_IN_IT,
     }
 
 
@@ -286,8 +293,7 @@ def _is_retryable(error: SsGovernError) -> bool:
 
 def _cluster_document(status: ClusterStatus) -> dict[str, object]:
     return {
-        "copies": status.copies,
-        "min_in_sync": status.min_in_sync,
+        **settings_of(status),
         "candidates": list(status.candidates),
         "map_version": status.map_version,
         "nodes": [

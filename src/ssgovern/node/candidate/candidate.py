@@ -6,7 +6,9 @@ Independent of shards and clients.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 
 from ssgovern.capability import with_entries
 from ssgovern.controller.nodes import NodeRegistration
@@ -20,6 +22,7 @@ from ssgovern.node.candidate.raft_driver import SETTINGS, RaftDriver
 from ssgovern.node.candidate.raft_storage import RaftStorage
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership.metadata import Metadata
+from ssgovern.node.offline.backup_settings import as_flags, restored_cluster, settings_in
 from ssgovern.raft import Raft, RaftConfig, Snapshot
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
@@ -27,23 +30,38 @@ from ssgovern.transport.handshake import PeerIdentity
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.frames import MessageType
 
+log = logging.getLogger("ssgovern.controller")
+
 GROUP = b"metadata"
 """The Raft group's name. It need not be unique: peer links reject nodes of other clusters."""
 
 
-def settings_at_founding(config: ServerConfig, voters: int) -> ClusterSettings:
-    """Return the settings of a new cluster.
+def settings_at_founding(
+    config: ServerConfig, voters: int, restored: Mapping[str, object]
+) -> ClusterSettings:
+    """Return the settings of a new cluster. `restored` is the cluster in its backup, if any.
 
     These settings select the newest format version, because a new cluster has no nodes that run an
     older release.
     """
-    return ClusterSettings(
+    settings = ClusterSettings(
         capabilities=with_entries(built_in=True),
         format_version=FORMAT_VERSION_MAX,
         copies=config.copies_at_founding,
         min_in_sync=config.min_in_sync_at_founding,
         nodes_initial=max(1, voters),
     )
+    saved, candidates = settings_in(restored), restored.get("candidates")
+    has_same_size = isinstance(candidates, list) and len(candidates) == voters
+    if saved and (config.cluster.copies or config.cluster.min_in_sync or not has_same_size):
+        # The copies of one laptop would weaken three servers, and the reverse would stop writes.
+        skipped = {name: saved.pop(name) for name in ("copies", "min_in_sync") if name in saved}
+        log.warning(
+            "the backup's numbers of copies are not used, because this cluster has another size or"
+            " sets its own. To use them: ss-govern cluster settings %s",
+            as_flags(skipped),
+        )
+    return replace(settings, **saved)  # type: ignore[arg-type]  # only fields of type int
 
 
 class Candidate:
@@ -136,7 +154,8 @@ class Candidate:
             # `cluster.join` is set, the node does wait. It then has time to dial the nodes listed
             # there, and to report an error if they belong to another cluster.
             raft.campaign()
-        settings = settings_at_founding(config, len(voters))
+        restored = {} if me.cluster_id else restored_cluster(open_disk(config.data_dir))
+        settings = settings_at_founding(config, len(voters), restored)
         return cls(me, raft, storage, runtime, metadata, links, settings, inherited, on_role)
 
     def start(self, group: TaskGroup) -> list[asyncio.Task[None]]:

@@ -135,6 +135,7 @@ async def write_states(
         taken_at_ms=taken_at_ms,
         epoch_max=found.epoch_max,
         access_missing=access.missing,
+        cluster=access.cluster,
     )
 
 

@@ -1,4 +1,4 @@
-"""Reads users, tokens and roles from a stopped node, and stores them in a backup.
+"""Reads users, tokens, roles and cluster settings from a stopped node, for a backup.
 
 Passwords and tokens are stored only as hashes. If the access state cannot be read, the backup
 records why and continues, because the instances matter more.
@@ -6,7 +6,7 @@ records why and continues, because the instances matter more.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.controller.access import EMPTY_ACCESS, AccessState
@@ -20,6 +20,7 @@ from ssgovern.errors import (
 )
 from ssgovern.node.access import store as access_store
 from ssgovern.node.membership import identity as identities
+from ssgovern.node.offline.backup_settings import restored_cluster, settings_of
 from ssgovern.node.offline.raft_recovery import inspect_candidate
 from ssgovern.node.offline.repair import OpenDisk
 from ssgovern.storage.backup import Backup, BackupWriter
@@ -35,6 +36,8 @@ class AccessFound(NamedTuple):
     missing: str = ""
     position: tuple[int, int] = (0, 0)
     """Term and index of the last entry in the metadata log that `state` was read from."""
+    cluster: Mapping[str, object] | None = None
+    """The candidates and settings in the same log, for the manifest."""
 
 
 async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
@@ -45,7 +48,8 @@ async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
     identity = identities.read(open_disk(data_dir))
     try:
         if not identity.clustered:
-            return AccessFound(access_store.load(open_disk(data_dir)))
+            root = open_disk(data_dir)
+            return AccessFound(access_store.load(root), cluster=restored_cluster(root))
         if not identity.candidate:
             return AccessFound(None, "only the directories of candidates have them")
         known = await inspect_candidate(lambda path: OverlayDisk(open_disk(path)), data_dir)
@@ -53,7 +57,9 @@ async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
         return AccessFound(None, f"they cannot be read: {error.message}")
     entries = known.recovered.entries
     term = entries[-1].term if entries else known.recovered.snapshot.term
-    return AccessFound(known.state.access, position=(term, known.index))
+    candidates = [node.id for node in known.state.nodes.values() if node.candidate]
+    cluster = {**settings_of(known.state.settings), "candidates": sorted(candidates)}
+    return AccessFound(known.state.access, position=(term, known.index), cluster=cluster)
 
 
 def latest_of(found: Sequence[AccessFound]) -> AccessFound:

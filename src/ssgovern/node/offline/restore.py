@@ -10,7 +10,7 @@ that clients got from it must not be mistaken for current ones:
 
 `restored.json` records the change. Sessions and their instances are restored, and expire as usual
 unless their clients reconnect. Users, tokens and roles go into the single node's access file, and
-from there into any cluster that it founds.
+from there into any cluster that it founds, as do the cluster settings.
 
 Crash-safe: until `node.json` exists, `restore.json` marks the directory as unusable. An interrupted
 restore can be run again in the same directory.
@@ -110,6 +110,7 @@ async def restore_backup(
             "restored_at_ms": runtime.wall_ms(),
             "epoch_max_before": manifest.epoch_max,
             "epoch": epoch,
+            "cluster": dict(manifest.cluster),
         },
     )
     if access:
