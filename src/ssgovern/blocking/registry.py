@@ -18,6 +18,7 @@ from ssgovern.blocking.subscription import EventFeed, PrefixSubscription, Subscr
 from ssgovern.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
 from ssgovern.blocking.wrappers import makes, waits, waits_for
 from ssgovern.capabilities.configuration.sdk.blocking import BlockingConfigCalls
+from ssgovern.capabilities.transactions.sdk.blocking import BlockingTransactionCalls
 from ssgovern.client import registry as client
 from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.client.values import ConnectionState
@@ -26,7 +27,7 @@ from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
 
 
-class Registry(BlockingConfigCalls):
+class Registry(BlockingConfigCalls, BlockingTransactionCalls):
     """The blocking form of `ssgovern.Registry`. Made by `connect`, used with `with`."""
 
     def __init__(self, make: Callable[[], client.Registry]) -> None:

@@ -109,6 +109,10 @@ class CapabilityClient:
         """Raise ClosedError unless the client was opened on the caller's event loop."""
         self._client._session.check_started()
 
+    def call_on_open(self, start: Callable[[], None]) -> None:
+        """Call a function on the client's event loop when it opens, unless it already has."""
+        self._client._on_open.append(start)
+
     def cancel_on_close(self, task: asyncio.Task[None]) -> None:
         """Let the client cancel a task, and wait for it, when it closes."""
         tasks = self._client._capability_tasks

@@ -19,6 +19,7 @@ from weakref import WeakValueDictionary
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls
+from ssgovern.capabilities.transactions.sdk.calls import TransactionCalls
 from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.addresses import parse_addresses
@@ -81,7 +82,7 @@ _OF_PROCESS: WeakValueDictionary[str, Holdings] = WeakValueDictionary()
 """The addresses that this process has registered. Simulated processes keep their own."""
 
 
-class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
+class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, ActivityCalls):
     """A client of the registry. Made by `connect`, used with `async with`.
 
     Entering it does not wait for a node: the first request does, up to its deadline.
@@ -158,6 +159,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         self._session.start()
         self._upkeep = loop.create_task(self._session.run(), name="ssgovern upkeep")
         self._upkeep.add_done_callback(self._on_upkeep_ended)
+        for start in self._on_open:
+            start()
 
     async def close(self) -> None:
         """End the session, which removes its ephemeral instances. Takes about a second at most.

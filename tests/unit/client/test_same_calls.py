@@ -16,6 +16,7 @@ from ssgovern.capabilities.configuration.sdk.blocking import (
     ConfigPrefix,
     Configuration,
 )
+from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
 
 PAIRS: list[tuple[Any, Any, set[str]]] = [
     # The last element lists async members that the blocking class does not need.
@@ -35,6 +36,7 @@ PAIRS: list[tuple[Any, Any, set[str]]] = [
         ssgovern.blocking.PrefixSubscription,
         {"begin", "pattern", "on_change", "on_ended"},
     ),
+    (ssgovern.Resource, BlockingResource, set()),
     (ssgovern.EventFeed, EventFeed, set()),
     (ssgovern.Config, Config, {"open"}),
     (ssgovern.ConfigLayers, ConfigLayers, {"open"}),

@@ -484,7 +484,9 @@ class GovernedCall(LimitedRequest):
 
     def mirror_headers(self) -> list[tuple[str, str]]:
         """Return the headers for the copy of this request that is sent to `mirror`."""
-        return [*self.headers(), ("ssg-mirror", "1")]
+        # A copy that joined the transaction would be committed with it.
+        headers = (each for each in self.headers() if each[0] not in contexts.XID_HEADERS)
+        return [*headers, ("ssg-mirror", "1")]
 
     def traced_elsewhere(self) -> None:
         """Report that instrumentation below the hook records the attempts, so no span is due."""
@@ -501,6 +503,8 @@ class GovernedCall(LimitedRequest):
             headers.append(("baggage", contexts.join_baggage(lane, context.baggage, own)))
         if lane:
             headers.append(("service-lane", lane))
+        if context.xid:
+            headers += ((name, context.xid) for name in contexts.XID_HEADERS)
         if self._tried or context.attempt > 1:
             # Services further down the chain see this header and limit their own retries, so that
             # the retries of a chain add up instead of multiplying.
@@ -532,7 +536,7 @@ class GovernedCall(LimitedRequest):
             # 16 bytes for the trace, a dash, and 8 bytes for the span.
             ids = rng.getrandbits(192).to_bytes(24).hex("-", -16)
             traceparent = f"00-{ids}-{'01' if rng.random() < runtime.counts.sample_share else '00'}"
-        if self._facts.lane or self._target.sent_labels:
+        if self._facts.lane or self._target.sent_labels or context.xid:
             self._has_rare_headers = True
         self._traceparent = traceparent
         return traceparent

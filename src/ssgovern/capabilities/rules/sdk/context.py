@@ -1,4 +1,4 @@
-"""The context of a request: its trace, lane and deadline.
+"""The context of a request: its trace, lane, deadline and transaction.
 
 The context lives in one `ContextVar`, so tasks and `asyncio.to_thread` inherit it; threads and
 executors need `carry`. Headers are claims from another process: each is checked against a bound
@@ -29,6 +29,8 @@ from ssgovern.errors import InvalidArgumentError
 P = ParamSpec("P")
 T = TypeVar("T")
 
+XID_HEADERS = ("tx_xid", "tx-xid")
+"""Seata's header `TX_XID`, and a spelling that survives servers which drop underscores."""
 CARRIED = frozenset(
     {
         "traceparent",
@@ -39,6 +41,7 @@ CARRIED = frozenset(
         "ssg-labels",
         "ssg-timeout",
         "ssg-attempt",
+        *XID_HEADERS,
     }
 )
 """The names of the request headers from which the context is built.
@@ -52,6 +55,7 @@ monotonic_s = time.monotonic  # noqa: TID251 - calls are also made in threads wi
 
 _LANE_MEMBER = "ssg.lane"
 _is_lane = re.compile(r"[A-Za-z0-9._-]{1,64}").fullmatch
+_is_xid = re.compile(r"[!-~]{1,100}:[0-9]{1,5}:[0-9]{16,19}").fullmatch
 # W3C Trace Context, section 3.2: later versions may append fields, and version ff is invalid.
 _traceparent = re.compile(
     r"(?:00(?=.{53}\Z)|(?!00|ff)[0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(?:-|\Z)",
@@ -77,6 +81,8 @@ class CallerIdentity:
 
 
 ANONYMOUS = CallerIdentity("")
+PROCESS_IDENTITY: list[Callable[[], CallerIdentity]] = [lambda: ANONYMOUS]
+"""Its only item returns the service of this process. The default governor puts itself here."""
 
 
 class TraceParent(NamedTuple):
@@ -110,6 +116,7 @@ class CallContext:
         "is_sampled",
         "lane",
         "thread",
+        "xid",
     )
 
     def __init__(
@@ -144,6 +151,12 @@ class CallContext:
         """
         self.thread = 0
         """The thread that received the request, if that has a deadline."""
+        self.xid = ""
+        """The distributed transaction that branches join."""
+        if "tx_xid" in carried or "tx-xid" in carried:
+            # A WSGI server may join the two spellings with a comma.
+            text = (carried.get("tx_xid") or carried.get("tx-xid", "")).partition(",")[0].strip()
+            self.xid = text if _is_xid(text) else ""
         if "traceparent" in carried:
             self.is_sampled = carried["traceparent"][_SAMPLED_AT] in _ODD_DIGITS
         if "ssg-timeout" in carried:
@@ -261,6 +274,11 @@ def current_trace_id() -> str:
         return foreign.trace_id
     context = CURRENT.get()
     return "" if context.identity is None else context.span().trace_id
+
+
+def current_xid() -> str:
+    """Return the xid of the distributed transaction that governed calls carry; else ""."""
+    return CURRENT.get().xid
 
 
 def time_left() -> float | None:

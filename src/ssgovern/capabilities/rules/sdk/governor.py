@@ -20,7 +20,12 @@ from typing import Any
 
 from ssgovern.blocking import registry as blocking
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.sdk.context import NO_LABELS, CallerIdentity, monotonic_s
+from ssgovern.capabilities.rules.sdk.context import (
+    NO_LABELS,
+    PROCESS_IDENTITY,
+    CallerIdentity,
+    monotonic_s,
+)
 from ssgovern.capabilities.rules.sdk.counts import CallCounts
 from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
@@ -342,6 +347,7 @@ _OBSERVERS = tuple(
 _governors: weakref.WeakSet[Governor] = weakref.WeakSet()
 _inherited: list[RegistryLink] = []
 _default = Governor()
+PROCESS_IDENTITY[0] = _default.identity
 
 
 def governor_of(registry: Registry | blocking.Registry | None = None) -> Governor:

@@ -1,0 +1,1 @@
+"""Transactions for Python programs: sagas, resources, TCC, messages and the barrier."""

@@ -1,0 +1,92 @@
+"""The transaction methods of `Registry`. Their code is imported on first use."""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+from typing import TYPE_CHECKING
+
+from ssgovern.client.base import RegistryBase
+from ssgovern.client.capability import CapabilityClient, kept_with
+
+if TYPE_CHECKING:
+    from ssgovern.capabilities.transactions.sdk.resources import Participant, Resource
+    from ssgovern.capabilities.transactions.sdk.values import Steps, TransactionOutcome
+
+
+def participant_of(registry: RegistryBase) -> Participant:
+    """Return the resources and transactions of a client."""
+
+    def make() -> Participant:
+        from ssgovern.capabilities.transactions.sdk.resources import Participant
+
+        client = CapabilityClient("transactions", registry)
+        participant = Participant(client)
+        client.call_on_open(participant.maybe_serve)
+        return participant
+
+    return kept_with(registry, f"transactions {registry.namespace}", make)
+
+
+class TransactionCalls(RegistryBase):
+    """The transaction methods of `Registry`."""
+
+    def resource(self, name: str) -> Resource:
+        """Return a resource, whose decorators `do`, `undo` and `confirm` declare its handlers.
+
+        The client serves it while it is open. Every process that declares a name shares its orders.
+        """
+        from ssgovern.capabilities.transactions.sdk.resources import Resource
+
+        return Resource(participant_of(self), name)
+
+    async def saga(
+        self,
+        id: str,  # noqa: A002
+        steps: Steps,
+        *,
+        timeout: float = 60.0,
+        wait: float | None = None,
+        name: str = "",
+    ) -> TransactionOutcome:
+        """Run steps, each a resource and a payload, in order; undo them if one is refused.
+
+        The saga goes on without this process, and is undone if it has not committed after `timeout`
+        seconds. The call returns at its end, or after `wait` seconds, by default soon after the
+        time-out. A known id with the same steps starts nothing new, so repeat the call after
+        UnavailableError or DeadlineExceededError. With other steps it raises RevisionConflictError.
+        """
+        return await participant_of(self).initiator.saga(id, steps, timeout, wait, name)
+
+    def transaction(
+        self, name: str = "", *, timeout: float = 60.0
+    ) -> AbstractAsyncContextManager[str]:
+        """Run a block in a transaction that branches join, and yield its xid.
+
+        Governed calls carry the xid. The end of the block commits, or raises Refused if the
+        transaction has been undone; an exception undoes it. Inside another transaction, the block
+        is a part of that one and decides nothing.
+        """
+        from ssgovern.capabilities.transactions.sdk.either import directly
+
+        return participant_of(self).initiator.transaction(name, timeout, directly)
+
+    async def transaction_outcome(
+        self,
+        id: str,  # noqa: A002
+        *,
+        wait: float = 0.0,
+    ) -> TransactionOutcome:
+        """Return how a saga, message or transaction stands; wait up to `wait` s for its end."""
+        return await participant_of(self).initiator.outcome(id, wait)
+
+    async def clean_barrier(self, db: object, *, days: float = 7.0) -> int:
+        """Delete this namespace's barrier rows that are older than `days`; return their number.
+
+        Rows of unfinished transactions stay. `db` is as in `Step.barrier`.
+        """
+        from ssgovern.capabilities.transactions.sdk.either import directly
+
+        participant = participant_of(self)
+        return await participant.initiator.clean_barrier(
+            db, days, participant.any_resource, directly, may_suspend=True
+        )

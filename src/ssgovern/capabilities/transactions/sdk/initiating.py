@@ -1,0 +1,210 @@
+"""Begins and decides transactions, for the asynchronous and the blocking client alike.
+
+Invariants: a commit that did not happen never looks like success; a message is decided only as its
+barrier row says.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from ssgovern.capabilities.transactions import progress, validation
+from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.sdk import barrier, context
+from ssgovern.capabilities.transactions.sdk.databases import database_of
+from ssgovern.capabilities.transactions.sdk.either import EitherWith, OnLoop
+from ssgovern.capabilities.transactions.sdk.step import Step
+from ssgovern.capabilities.transactions.sdk.values import (
+    Refused,
+    Steps,
+    TransactionOutcome,
+    TransactionState,
+    encode_steps,
+)
+from ssgovern.client import arguments
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+_logger = logging.getLogger("ssgovern.transactions")
+
+_PHASE_TWO_S = 5.0
+"""How long the end of a block waits for its branches to confirm or undo."""
+_STATES: dict[int, TransactionState] = {
+    pb.UNKNOWN: "unknown",
+    pb.OPEN: "open",
+    pb.COMMITTING: "committing",
+    pb.COMMITTED: "committed",
+    pb.UNDOING: "undoing",
+    pb.UNDONE: "undone",
+}
+
+
+class Initiator:
+    """The transactions that one client begins. See `Registry` for each method's contract."""
+
+    def __init__(self, client: CapabilityClient) -> None:
+        self._client, self._coordinator = client, Coordinator(client)
+
+    async def saga(
+        self, saga_id: str, steps: Steps, timeout: float, wait: float | None, name: str
+    ) -> TransactionOutcome:
+        """Begin a saga, and wait for its end."""
+        timeout_s = arguments.seconds("timeout", timeout)
+        wait_s = timeout_s + _PHASE_TWO_S if wait is None else arguments.seconds("wait", wait)
+        until_s = asyncio.get_running_loop().time() + wait_s
+        status = await self._coordinator.begin_steps(
+            self._checked(saga_id),
+            encode_steps(steps),
+            timeout_s,
+            name=arguments.text("name", name),
+            traceparent=context.traceparent(),
+            wait_s=wait_s,
+        )
+        context.mark_span(saga_id)
+        return await self._ended(status, until_s)
+
+    async def outcome(self, transaction_id: str, wait: float) -> TransactionOutcome:
+        """Return a transaction's outcome, after waiting for its end."""
+        until_s = asyncio.get_running_loop().time() + arguments.seconds("wait", wait)
+        status = await self._coordinator.status(self._checked(transaction_id))
+        return await self._ended(status, until_s)
+
+    async def _ended(self, status: pb.Status, until_s: float) -> TransactionOutcome:
+        while status.state and status.state not in progress.ENDED:
+            left_s = until_s - asyncio.get_running_loop().time()
+            if left_s < 0.001:
+                break
+            if status.state == pb.COMMITTING:
+                # The node does not wait for AT branches, so it may answer at once.
+                await asyncio.sleep(min(left_s, 0.02))
+            status = await self._coordinator.status(status.id, wait_s=left_s)
+        return _outcome_of(status)
+
+    def _checked(self, transaction_id: str) -> str:
+        validation.check_id(self._client.namespace, arguments.text("id", transaction_id))
+        return transaction_id
+
+    def transaction(self, name: str, timeout: float, on_loop: OnLoop) -> EitherWith[str]:
+        """Return the block of a transaction that branches join."""
+        name, timeout_s = arguments.text("name", name), arguments.seconds("timeout", timeout)
+        return EitherWith(lambda _: self._transaction(name, timeout_s, on_loop))
+
+    @asynccontextmanager
+    async def _transaction(
+        self, name: str, timeout_s: float, on_loop: OnLoop
+    ) -> AsyncIterator[str]:
+        if xid := context.present_xid():
+            yield xid
+            return
+        coordinator = self._coordinator
+        xid = await on_loop(coordinator.begin(name, timeout_s, traceparent=context.traceparent()))
+        context.mark_span(xid)
+        try:
+            with context.inside(xid):
+                yield xid
+        except BaseException as error:
+            wait_s = _PHASE_TWO_S if isinstance(error, Exception) else 0.0
+            reason = reason_of(error)
+            try:
+                await on_loop(coordinator.decide(xid, commit=False, reason=reason, wait_s=wait_s))
+            except SsGovernError as failure:
+                _logger.warning("transaction %s will be undone at its deadline: %s", xid, failure)
+            raise
+        try:
+            status = await on_loop(coordinator.decide(xid, commit=True, wait_s=_PHASE_TWO_S))
+        except SsGovernError as failure:
+            failure.add_note(f"transaction {xid} may have committed: ask `transaction_outcome`")
+            raise
+        if status.state == pb.UNKNOWN:
+            raise NotFoundError(f"transaction {xid} ended long before its block did", id=xid)
+        if not _outcome_of(status).committed:
+            raise Refused(f"transaction {xid} was undone: {status.reason or 'it timed out'}")
+
+    def message(
+        self, check: str, message_id: str, steps: Steps, db: object, timeout: float, on_loop: OnLoop
+    ) -> EitherWith[bool]:
+        """Return the block of a two-phase message, whose checks go to the resource `check`."""
+        encoded, timeout_s = encode_steps(steps), arguments.seconds("timeout", timeout)
+        local = Step(self._client, self._checked(message_id), 0, check, "do")
+
+        @asynccontextmanager
+        async def block(may_suspend: bool) -> AsyncIterator[bool]:
+            database_of(db, may_suspend=may_suspend).check_idle()
+            parent = context.traceparent()
+            status = await on_loop(
+                self._coordinator.begin_steps(
+                    message_id, encoded, timeout_s, check_resource=check, traceparent=parent
+                )
+            )
+            context.mark_span(message_id)
+            if _outcome_of(status).undone:
+                raise Refused(f"message {message_id} has been dropped: send it with a new id")
+            try:
+                async with local.barrier(db) as first:
+                    yield first
+            except Exception as error:
+                # A commit may fail and yet take effect, so only the barrier knows the decision.
+                try:
+                    async with Step(self._client, message_id, 0, check, "check").barrier(
+                        db
+                    ) as done:
+                        has_committed = done
+                except Exception as failure:  # noqa: BLE001 - the block's own error is raised
+                    _logger.warning("message %s will be checked later: %r", message_id, failure)
+                else:
+                    await on_loop(self._release(message_id, has_committed, reason_of(error)))
+                raise
+            else:
+                await on_loop(self._release(message_id, has_committed=True))
+
+        return EitherWith(block)
+
+    async def _release(self, message_id: str, has_committed: bool, reason: str = "") -> None:
+        try:
+            status = await self._coordinator.decide(message_id, commit=has_committed, reason=reason)
+        except SsGovernError as error:
+            _logger.warning("message %s will be checked later: %s", message_id, error)
+            return
+        if has_committed and not _outcome_of(status).committed:
+            _logger.error("message %s was dropped after its commit: %s", message_id, status.reason)
+
+    async def clean_barrier(
+        self, db: object, days: float, resource: str, on_loop: OnLoop, *, may_suspend: bool
+    ) -> int:
+        """Delete old rows of ended transactions. `resource` is one that this client serves."""
+        kept_s = min(arguments.seconds("days", days), 36_500) * 86_400
+        return await barrier.clean(
+            database_of(db, may_suspend=may_suspend),
+            self._client.namespace,
+            int(self._client.runtime.wall_ms() / 1000 - kept_s) + 1,
+            lambda ids: on_loop(self._those_ended(ids, resource)),
+        )
+
+    async def _those_ended(self, ids: list[str], resource: str) -> list[str]:
+        try:
+            async with TaskGroup() as tasks:
+                asked = [
+                    tasks.create_task(self._coordinator.status(each, resource=resource))
+                    for each in ids
+                ]
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        statuses = (each.result() for each in asked)
+        return [each.id for each in statuses if each.state in (pb.UNKNOWN, *progress.ENDED)]
+
+
+def reason_of(error: BaseException) -> str:
+    """Describe an exception for operators."""
+    if isinstance(error, Refused):
+        return str(error) or "refused"
+    return f"{type(error).__name__}: {error}".removesuffix(": ")
+
+
+def _outcome_of(status: pb.Status) -> TransactionOutcome:
+    state = _STATES[status.state]
+    return TransactionOutcome(status.id, state, status.reason, status.refused_step, status.stuck)

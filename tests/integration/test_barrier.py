@@ -1,0 +1,283 @@
+"""The barrier on real databases, through each library that it supports."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import sqlite3
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import aiosqlite
+import asyncpg
+import databases
+import psycopg
+import pymysql
+import pytest
+import sqlalchemy
+from databases import Database
+from processes import NodeProcess
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+import ssgovern
+from ssgovern import InvalidArgumentError, Refused, Step
+from ssgovern.capabilities.transactions.sdk.barrier import CREATE
+from ssgovern.capabilities.transactions.sdk.either import resolved
+
+_CLIENT = ssgovern.connect().capability("transactions")
+"""Never opened: a barrier needs only its namespace and clock."""
+
+
+class SqliteFile(NamedTuple):
+    """What these tests use of `Database`."""
+
+    name: str
+    kind: str = "sqlite"
+
+    def connect(self, *, autocommit: bool = True) -> sqlite3.Connection:
+        return sqlite3.connect(self.name, timeout=60, isolation_level=None if autocommit else "")
+
+
+@pytest.fixture(scope="module")
+def servers() -> Iterator[dict[str, Database]]:
+    with databases.postgresql() as postgresql, databases.mariadb() as mariadb:
+        yield {"postgresql": postgresql, "mysql": mariadb}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    process = NodeProcess(tmp_path_factory.mktemp("barrier") / "node", "--http-port", "0")
+    process.start()
+    yield process.address
+    process.kill()
+
+
+@pytest.fixture
+def empty(servers: dict[str, Database], tmp_path: Path) -> Callable[[str], Any]:
+    """Return a database of a kind that has only an empty table of effects."""
+
+    def make(kind: str) -> Any:
+        database = servers.get(kind) or SqliteFile(str(tmp_path / "db"))
+        drops = (f"drop table if exists {each}" for each in ("ssg_barrier", "effects"))
+        query(database, *drops, "create table effects (tx varchar(50), what varchar(9))")
+        return database
+
+    return make
+
+
+def query(database: Any, *statements: str) -> list[tuple[Any, ...]]:
+    with closing(database.connect()) as connection, closing(connection.cursor()) as cursor:
+        for statement in statements:
+            cursor.execute(statement)
+        return list(cursor.fetchall()) if cursor.description else []
+
+
+Execute = Callable[[str], Awaitable[object]]
+
+
+@asynccontextmanager
+async def connected(database: Any, library: str) -> AsyncIterator[tuple[Any, Execute]]:
+    """Yield a library's connection, and a function that runs a statement on it."""
+    async with AsyncExitStack() as stack:
+        db: Any
+        if library.startswith("SQLAlchemy"):
+            _, face, driver = library.split()
+            url = f"sqlite:///{database.name}" if database.kind == "sqlite" else database.url
+            url = url.replace(":", f"+{driver}:", 1)
+            engine: Any = (create_async_engine if "Async" in face else sqlalchemy.create_engine)(
+                url
+            )
+            stack.push_async_callback(lambda: resolved(engine.dispose()))
+            faces = {
+                "Session": Session,
+                "AsyncSession": AsyncSession,
+                "scoped_session": lambda bind: scoped_session(sessionmaker(bind)),
+            }
+            db = faces[face](engine) if face in faces else await resolved(engine.connect())
+            stack.push_async_callback(lambda: resolved(db.close()))
+            yield db, lambda sql: resolved(db.execute(sqlalchemy.text(sql)))
+            return
+        match library:
+            case "asyncpg":
+                pool = asyncpg.create_pool(database.url, min_size=1, max_size=1)
+                db = await stack.enter_async_context(
+                    (await stack.enter_async_context(pool)).acquire()
+                )
+            case "aiosqlite":
+                db = await stack.enter_async_context(aiosqlite.connect(database.name))
+            case "psycopg async":
+                db = await psycopg.AsyncConnection.connect(
+                    database.url, row_factory=psycopg.rows.dict_row
+                )
+                stack.push_async_callback(db.close)
+            case _:
+                db = stack.enter_context(closing(database.connect(autocommit="auto" in library)))
+        yield (
+            db,
+            lambda sql: resolved(db.query(sql) if database.kind == "mysql" else db.execute(sql)),
+        )
+
+
+LIBRARIES = [
+    *((kind, mode) for kind in CREATE for mode in ("DB-API", "DB-API autocommit")),
+    ("sqlite", "aiosqlite"),
+    ("sqlite", "SQLAlchemy Session pysqlite"),
+    ("sqlite", "SQLAlchemy AsyncConnection aiosqlite"),
+    ("postgresql", "psycopg async"),
+    ("postgresql", "asyncpg"),
+    ("postgresql", "SQLAlchemy Connection psycopg"),
+    ("postgresql", "SQLAlchemy AsyncSession asyncpg"),
+    ("mysql", "SQLAlchemy scoped_session pymysql"),
+]
+
+
+@pytest.mark.parametrize(("kind", "library"), LIBRARIES)
+def test_each_order_takes_effect_once(empty: Any, node: str, kind: str, library: str) -> None:
+    """Repeats, empty undos and late dos are harmless; the table is created, and cleaned."""
+    database = empty(kind)
+
+    async def main() -> None:
+        async with connected(database, library) as (db, execute):
+
+            async def obey(tx: str, order: Any, then: str = "") -> bool:
+                async with Step(_CLIENT, tx, 1 << 62, "r", order).barrier(db) as first:
+                    if first and order != "check":
+                        await execute(f"insert into effects values ('{tx}', '{order}')")
+                    if then == "refuse":
+                        raise Refused
+                    if then:
+                        with suppress(Exception):
+                            await execute(then)
+                    return first
+
+            orders = ("do", "do", "check", "undo", "undo", "confirm", "check")
+            assert [await obey("订单", each) for each in orders] == [1, 0, 1, 1, 0, 0, 0]
+            orders = ("do", "confirm", "confirm", "do")
+            assert [await obey("b", each) for each in orders] == [1, 1, 0, 0]
+            with pytest.raises(Refused):
+                await obey("B", "do", "refuse")
+            assert [await obey("B", "undo"), await obey("b ", "check")] == [0, 0]
+            assert not await obey("c", "confirm")
+            for late in ("订单", "B", "b ", "c"):
+                with pytest.raises(Refused, match="already been undone"):
+                    await obey(late, "do")
+            # A commit after a caught error would be a rollback, and yet look like success.
+            with pytest.raises(Exception, match=r"aborted|rolled back"):
+                await obey("d", "do", "select 1 / 0" if kind == "postgresql" else "rollback")
+            assert not await obey("d", "check")
+            async with ssgovern.connect(node, timeout=60) as registry:
+                assert await registry.clean_barrier(db) == 0
+                assert await registry.clean_barrier(db, days=0) == 6
+
+    asyncio.run(main())
+    effects = query(database, "select * from effects")
+    assert effects == [("订单", "do"), ("订单", "undo"), ("b", "do"), ("b", "confirm")]
+
+
+@pytest.mark.parametrize("kind", CREATE)
+def test_racing_orders_add_up(empty: Any, kind: str) -> None:
+    """Four orders of one branch at once, also while the table is being created."""
+    database, rng = empty(kind), random.Random(1)
+
+    def obey(tx: int, order: Any) -> None:
+        step = Step(_CLIENT, str(tx), 1, "r", order.replace("refuse", "do"))
+        while True:
+            try:
+                with (
+                    closing(database.connect()) as db,
+                    suppress(Refused),
+                    step.barrier(db) as first,
+                ):
+                    if first:
+                        db.cursor().execute(f"insert into effects values ('{tx}', '{order}')")
+                    if order == "refuse":
+                        raise Refused
+            except pymysql.OperationalError as error:
+                # InnoDB ends one of two waiting orders as a deadlock; the nodes would repeat it.
+                if error.args[0] != 1213:
+                    raise
+            else:
+                return
+
+    with ThreadPoolExecutor(4) as pool:
+        for tx in range(25):
+            orders = rng.choices(["do", "refuse", "undo"], [3, 2, 1], k=4)
+            list(pool.map(obey, [tx] * 4, orders))
+            found = sorted(query(database, f"select what from effects where tx = '{tx}'"))
+            if "undo" in orders:
+                assert found in ([], [("do",), ("undo",)]), orders
+            else:
+                assert found == [("do",)] * ("do" in orders), orders
+
+
+def test_unusable_connections_are_named(empty: Any) -> None:
+    database, step = empty("postgresql"), Step(_CLIENT, "a", 1, "r", "do")
+
+    def rejected(db: object, words: str, error: type[Exception] = InvalidArgumentError) -> None:
+        with pytest.raises(error, match=words), step.barrier(db):
+            pytest.fail("the block ran")
+
+    rejected(sqlalchemy.create_engine("sqlite://"), "from a pool or an engine")
+    rejected(AsyncSession(create_async_engine("sqlite+aiosqlite://")), "use `async with`")
+    with closing(database.connect(autocommit=False)) as db:
+        db.execute("select 1")
+        rejected(db, "inside a transaction")
+    database.run("create user guest")
+    with closing(replace(database, user="guest").connect()) as db:
+        rejected(db, "run as its owner: create table", RuntimeError)
+
+
+_DJANGO = """
+import sys, django, pymysql, ssgovern
+from django.conf import settings
+pymysql.version_info = (2, 2, 1)
+pymysql.install_as_MySQLdb()
+settings.configure(DATABASES=eval(sys.argv[2]))
+django.setup()
+from django.db import connections, transaction
+
+with ssgovern.blocking.connect(sys.argv[1], timeout=60) as registry:
+    def obey(step):
+        db = connections[step.json[0]]
+        with step.barrier(db) as first:
+            if first:
+                with transaction.atomic(db.alias), db.cursor() as rows:
+                    rows.execute("insert into effects values (%s, %s)", [step.json[1], step.order])
+                if step.json[1] == "no":
+                    raise ssgovern.Refused("no")
+
+    books = registry.resource("books")
+    for declare in (books.do, books.undo, books.confirm, books.check):
+        declare(obey)
+    for alias in connections:
+        steps = [("books", [alias, "saga"]), ("books", [alias, "no"])]
+        assert registry.saga(alias, steps).undone
+        with registry.transaction() as xid:
+            books.join([alias, "tcc"])
+        assert registry.transaction_outcome(xid, wait=60).committed
+        with books.message(f"to {alias}", [("books", [alias, "message"])], connections[alias]):
+            pass
+        assert registry.transaction_outcome(f"to {alias}", wait=60).committed
+        assert registry.clean_barrier(connections[alias], days=0) == 5
+"""
+
+
+def test_django_with_the_blocking_client(empty: Any, node: str) -> None:
+    """A saga, a TCC transaction and a message on each database, with handlers in threads."""
+    found = {kind: empty(kind) for kind in CREATE}
+    settings = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": found["sqlite"].name}}
+    for kind in ("postgresql", "mysql"):
+        each = found[kind]
+        place = {"NAME": each.name, "HOST": each.host, "PORT": each.port, "USER": each.user}
+        settings[kind] = {"ENGINE": f"django.db.backends.{kind}", **place}
+    subprocess.run([sys.executable, "-c", _DJANGO, node, repr(settings)], check=True, timeout=200)
+    for database in found.values():
+        effects = [" ".join(row) for row in query(database, "select * from effects")]
+        assert effects == ["saga do", "saga undo", "tcc do", "tcc confirm", "message do"]

@@ -1,0 +1,255 @@
+"""Sagas, TCC and messages through the asynchronous SDK, on a simulated node and SQLite."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from nodes import config_of, run_world, serving
+from transacting import coordinator_of
+from waiting import now, until
+
+import ssgovern
+from ssgovern import InvalidArgumentError, Refused, Step
+from ssgovern.sim.world.runtime import SimRuntime
+
+
+class Shop:
+    """Resources that record each order that passes the barrier."""
+
+    def __init__(self, connect: Callable[[], ssgovern.Registry], db: sqlite3.Connection) -> None:
+        self.connect, self.db = connect, db
+        self.registry = connect()
+        db.execute("create table effects (what text)")
+        self.stock, self.money = self.resource("stock"), self.resource("money")
+
+    def resource(self, name: str) -> ssgovern.Resource:
+        resource = self.registry.resource(name)
+        for declare in (resource.do, resource.undo, resource.confirm):
+            declare(self.obey)
+
+        @resource.check
+        async def _(step: Step) -> bool:
+            async with step.barrier(self.db) as has_committed:
+                return has_committed
+
+        return resource
+
+    async def obey(self, step: Step) -> str:
+        async with step.barrier(self.db) as first:
+            if first:
+                self.note(f"{step.order} {step.resource}")
+                if step.json == "no":
+                    raise Refused("sold out")
+        return step.key
+
+    def note(self, what: str) -> None:
+        self.db.execute("insert into effects values (?)", (what,))
+
+    @property
+    def effects(self) -> list[str]:
+        return [what for (what,) in self.db.execute("select what from effects")]
+
+
+def in_a_shop(body: Callable[[Shop], Awaitable[None]]) -> Callable[[], None]:
+    """Make a test of a coroutine. The resources are declared before their client opens."""
+
+    async def life(runtime: SimRuntime) -> None:
+        async with serving(config_of("/data"), runtime) as stage:
+            address = f"127.0.0.1:{stage.ready.port}"
+            with closing(sqlite3.connect(":memory:")) as db:
+                shop = Shop(lambda: ssgovern.connect(address, runtime=runtime), db)
+                async with shop.registry:
+                    await body(shop)
+
+    return lambda: run_world(0, life)
+
+
+@in_a_shop
+async def test_a_saga_runs_once(shop: Shop) -> None:
+    """A repeat starts nothing, also with its payload's keys in another order."""
+    for payload in ({"a": 1, "b": "二"}, {"b": "二", "a": 1}):
+        outcome = await shop.registry.saga("order-1", [("stock", payload), ("money", b"5")])
+        assert (outcome.state, outcome.committed, outcome.undone) == ("committed", True, False)
+    assert shop.effects == ["do stock", "do money"]
+    with pytest.raises(ssgovern.RevisionConflictError, match="other steps"):
+        await shop.registry.saga("order-1", [("stock", 2)])
+
+
+@in_a_shop
+async def test_a_refusal_undoes_the_earlier_steps(shop: Shop) -> None:
+    """The refused step is rolled back, so its own undo is empty."""
+    outcome = await shop.registry.saga("order-1", [("stock", 1), ("money", "no"), ("stock", 2)])
+    assert outcome == ssgovern.TransactionOutcome("order-1", "undone", "sold out", 2)
+    assert shop.effects == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_a_saga_survives_its_initiator(shop: Shop) -> None:
+    """It waits for a worker that comes later, for longer than one request may wait."""
+    async with shop.connect() as initiator:
+        steps = [("stock", 1), ("mail", None)]
+        assert (await initiator.saga("order-1", steps, timeout=100, wait=0)).state == "open"
+    asyncio.get_running_loop().call_later(70, shop.resource, "mail")
+    assert (await shop.registry.transaction_outcome("order-1", wait=200)).committed
+    assert shop.effects == ["do stock", "do mail"]
+    assert (await shop.registry.transaction_outcome("other", wait=9)).state == "unknown"
+
+
+@in_a_shop
+async def test_an_error_is_repeated_and_a_missing_undo_is_no_success(shop: Shop) -> None:
+    """The saga is undone at its deadline, but only once the handler exists."""
+    flaky, began, tries = shop.registry.resource("flaky"), now(), []
+
+    @flaky.do
+    async def _(step: Step) -> None:
+        tries.append(step.key)
+        raise ConnectionError("no database")
+
+    outcome = await shop.registry.saga("order-1", [("stock", 1), ("flaky", 1)], timeout=5)
+    assert (outcome.state, round(now() - began), tries) == ("undoing", 10, ["order-1/2"] * 3)
+    assert "flaky: ConnectionError: no database" in outcome.reason
+    assert "has no `undo` handler" in (await coordinator_of(shop.registry).show("order-1")).obstacle
+    flaky.undo(shop.obey)
+    assert (await shop.registry.transaction_outcome("order-1", wait=60)).state == "undone"
+    assert shop.effects == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_a_refusal_inside_a_task_group_is_a_refusal(shop: Shop) -> None:
+    @shop.registry.resource("group").do
+    async def _(step: Step) -> None:
+        raise ExceptionGroup("tasks", [OSError(), Refused("sold out")])
+
+    shop.registry.resource("group").undo(shop.obey)
+    assert (await shop.registry.saga("order-1", [("group", 1)])).reason == "sold out"
+
+
+@in_a_shop
+async def test_a_transaction_confirms_or_undoes_its_branches(shop: Shop) -> None:
+    """A nested block decides nothing, and the xid ends with the outer block."""
+    async with shop.registry.transaction("buy") as xid:
+        assert (await shop.stock.join(1)).startswith(xid)
+        async with shop.registry.transaction() as inner:
+            await shop.money.join(1)
+        assert (inner, ssgovern.current_xid(), len(shop.effects)) == (xid, xid, 2)
+    assert (shop.effects[2:], ssgovern.current_xid()) == (["confirm stock", "confirm money"], "")
+
+    async def refused() -> None:
+        async with shop.registry.transaction():
+            await shop.stock.join(1)
+            await shop.money.join("no")
+
+    with pytest.raises(Refused, match="sold out"):
+        await refused()
+    assert shop.effects[4:] == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_a_commit_after_the_time_out_raises(shop: Shop) -> None:
+    """It does so also when the nodes have forgotten the transaction."""
+
+    async def slowly(seconds: float) -> None:
+        async with shop.registry.transaction(timeout=1):
+            await shop.stock.join(1)
+            await asyncio.sleep(seconds)
+
+    with pytest.raises(Refused, match="was undone"):
+        await slowly(3)
+    with pytest.raises(ssgovern.NotFoundError, match="ended long before"):
+        await slowly(500)
+    assert shop.effects == ["do stock", "undo stock"] * 2
+
+
+@in_a_shop
+async def test_a_cancelled_block_is_undone_before_its_deadline(shop: Shop) -> None:
+    async def block() -> None:
+        async with asyncio.timeout(1), shop.registry.transaction(timeout=999):
+            await shop.stock.join(1)
+            await asyncio.sleep(9)
+
+    with pytest.raises(TimeoutError):
+        await block()
+    await until(lambda: shop.effects == ["do stock", "undo stock"])
+
+
+@in_a_shop
+async def test_a_message_is_sent_only_if_its_block_commits(shop: Shop) -> None:
+    async def send(message_id: str, error: Exception | None = None) -> str:
+        async with shop.money.message(message_id, [("stock", 1)], shop.db) as first:
+            if first:
+                shop.note(message_id)
+            if error:
+                raise error
+        return (await shop.registry.transaction_outcome(message_id, wait=1)).state
+
+    assert [await send("paid"), await send("paid")] == ["committed"] * 2
+    with pytest.raises(KeyError):
+        await send("failed", KeyError())
+    with pytest.raises(Refused, match="new id"):
+        await send("failed")
+    assert shop.effects == ["paid", "do stock"]
+
+
+@in_a_shop
+async def test_the_check_decides_for_an_initiator_that_died(shop: Shop) -> None:
+    """One dies after its commit, and the other before."""
+
+    async def send(message_id: str) -> None:
+        async with shop.connect() as dying:
+            outbox = dying.resource("money")
+            outbox.check(shop.obey)
+            async with outbox.message(message_id, [("stock", 1)], shop.db):
+                shop.note(message_id)
+                await dying.close()
+                if message_id == "before":
+                    raise asyncio.CancelledError
+
+    await send("after")
+    with pytest.raises(asyncio.CancelledError):
+        await send("before")
+    outcomes = [
+        await shop.registry.transaction_outcome(each, wait=20) for each in ("after", "before")
+    ]
+    assert [each.state for each in outcomes] == ["committed", "undone"]
+    assert shop.effects == ["after", "do stock"]
+
+
+@in_a_shop
+async def test_cleaning_keeps_new_rows_and_those_of_unfinished_sagas(shop: Shop) -> None:
+    for number in range(205):
+        await shop.registry.saga(f"ended-{number}", [("stock", 1)])
+    await shop.registry.saga("open", [("stock", 1), ("absent", 1)], timeout=999, wait=1)
+    with shop.db:
+        shop.db.execute("update ssg_barrier set at = at - 8 * 86400 where tx != 'default ended-0'")
+        shop.db.execute("insert into ssg_barrier values ('default2 other', 1, 'done', 0)")
+    assert await shop.registry.clean_barrier(shop.db) == 204
+    kept = {tx for (tx,) in shop.db.execute("select tx from ssg_barrier")}
+    assert kept == {"default ended-0", "default open", "default2 other"}
+
+
+@in_a_shop
+async def test_mistakes_are_named(shop: Shop) -> None:
+    wrong: list[tuple[Any, Any, str]] = [
+        (7, [("stock", 1)], "id"),
+        ("", [("stock", 1)], "id is empty"),
+        ("a", ("stock", 1), "steps are pairs"),
+        ("a", {"stock": 1}, "steps are pairs"),
+        ("a", [(shop.stock, 1)], "resource"),
+        ("a", [("stock", Decimal(1))], "Decimal is not JSON"),
+        ("a", [], "0 steps"),
+    ]
+    for saga_id, steps, words in wrong:
+        with pytest.raises(InvalidArgumentError, match=words):
+            await shop.registry.saga(saga_id, steps)
+    with pytest.raises(InvalidArgumentError, match="no transaction to join"):
+        await shop.stock.join()
+    with pytest.raises(InvalidArgumentError, match="already has a `do`"):
+        shop.stock.do(shop.obey)
+    with pytest.raises(InvalidArgumentError, match="no `check` handler"):
+        shop.registry.resource("other").message("a", [("stock", 1)], shop.db)
