@@ -1,0 +1,31 @@
+"""Links independent clusters, so that calls stay in their site and fail over to another one."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.sites.commands
+    import ssgovern.capabilities.sites.console
+
+    here = ssgovern.capabilities.sites
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[None, None]:
+    return Capability(
+        "sites",
+        console=lambda: here.console.CONSOLE,
+        commands={
+            "sites": (
+                lambda: here.commands.sites,
+                "Link clusters in other regions, for failover and shared configuration.",
+            ),
+        },
+    )
+
+
+CAPABILITY = _describe()

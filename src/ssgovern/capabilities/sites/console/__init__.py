@@ -1,0 +1,49 @@
+"""The page of linked sites in the console."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.capability import LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.sites.console.pages
+
+    here = ssgovern.capabilities.sites.console
+else:
+    here = LazyModule(__name__)
+
+_OWN = {
+    "text": (
+        "Other clusters whose instances stand by here. The age counts from the last complete copy.",
+        "实例在本站点待命的其他集群。“距上次同步”是链路上次完整读取并复制之后经过的时间。",
+    ),
+    "none": ("No site is linked", "没有连接其他站点"),
+    "none_text": (
+        "To fail over to a cluster in another region, run this in each site:",
+        "要故障转移到其他地域的集群，请在每个站点运行：",
+    ),
+    "link": ("Link", "链路"),
+    "state": ("State", "状态"),
+    "age": ("Age", "距上次同步"),
+    "copies": ("Copied instances", "复制的实例"),
+    "unreachable": ("Unreachable", "不可达"),
+    "serving": ("Enabled for", "已启用的服务"),
+    "standby": ("None: calls stay here", "无，调用留在本站点"),
+    "current": ("Current", "已同步"),
+    "starting": ("Starting", "启动中"),
+    "stale": ("Stale", "已过期"),
+    "silent": ("Not reporting", "未上报"),
+    "never": ("Never in step", "从未同步"),
+    "seconds": ("{n} s", "{n} 秒"),
+    "minutes": ("{n} min", "{n} 分钟"),
+    "hours": ("{n} h", "{n} 小时"),
+}
+
+CONSOLE = ConsoleExtension(
+    "sites",
+    pages=lambda: here.pages.add,
+    texts={"sites": ("Sites", "站点"), **{f"sites_{key}": text for key, text in _OWN.items()}},
+    package=__name__,
+)

@@ -1,0 +1,150 @@
+"""The two ends of a link: another site, which is only read, and this site, which gets copies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.migrate.copies import DIGEST, ServiceAddress, SideInstance
+from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.capabilities.migrate.sides.ours import OurSide
+from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.capabilities.sites import copies, status
+from ssgovern.cli.options import Target
+from ssgovern.client.registering.registrar import InstanceRef
+from ssgovern.client.values import ServiceSummary
+from ssgovern.model import ServiceKey, Status, valid_key
+from ssgovern.model.health import HealthCheck
+from ssgovern.wire.codec import instance_from_wire, key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+THIS_SITE = "this site"
+_FULL_READ_S = 60.0
+"""A restored cluster reuses revisions, so unchanged services are also read this often."""
+_PROBE_TIMEOUT_S = 2.0
+
+
+def selects(wanted: NameFilter, group: str, name: str) -> bool:
+    """Whether a filter selects a service or item. Its patterns match NAME or GROUP/NAME."""
+    names = (name, f"{group}/{name}")
+    taken, skipped = NameFilter(wanted.patterns), NameFilter(wanted.skipped)
+    return any(map(taken, names)) and not any(map(skipped, names))
+
+
+class SiteReader:
+    """Lists the instances of one site in `target`'s namespace, and in its group if it has one."""
+
+    def __init__(self, client: ClusterClient, target: Target) -> None:
+        self._client = client
+        self._target = target
+        self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
+        self._full_read_s = 0.0
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return the instances of the wanted services that the token may read, or raise."""
+        known, self._unchanged = self._unchanged, {}
+        if (now_s := asyncio.get_running_loop().time()) >= self._full_read_s:
+            known, self._full_read_s = {}, now_s + _FULL_READ_S
+
+        async def read_one(summary: ServiceSummary) -> list[SideInstance]:
+            return known[summary] if summary in known else await self._get(summary.key)
+
+        registry = await self._client.registry(self._target.namespace)
+        services = [
+            each
+            for each in await registry.services(group=self._target.group)
+            if each.group != status.GROUP and selects(wanted, each.group, each.service)
+        ]
+        self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
+        return [each for found in self._unchanged.values() for each in found]
+
+    async def _get(self, key: ServiceKey) -> list[SideInstance]:
+        # The SDK's `get` drops the documents of other protocols.
+        response = await self._client.call(
+            MessageType.GET,
+            native_pb2.GetRequest(service=key_to_wire(key)),
+            native_pb2.GetResponse,
+            repeatable=True,
+            key=key,
+            timeout_ms=round(self._target.timeout_s * 1000),
+        )
+        return [
+            SideInstance(
+                copies.qualified(key.group, key.service),
+                instance_from_wire(each),
+                (each.foreign.protocol, each.foreign.document) if each.foreign.protocol else None,
+            )
+            for each in response.instances
+        ]
+
+
+class OtherSite:
+    """The source of a bridge."""
+
+    def __init__(self, site: str, reader: SiteReader) -> None:
+        self.title = site
+        self._reader = reader
+        self.addresses: set[ServiceAddress] = set()
+        """The site's available instances at the last successful read."""
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return the instances that the site exports."""
+        found = copies.exported(await self._reader.read(wanted), self.title)
+        self.addresses = {each.key for each in found if each.instance.available}
+        return found
+
+
+class ThisSite(OurSide):
+    """The target of a bridge: holds the copies of one other site, in all groups."""
+
+    title = THIS_SITE
+    traits = TargetTraits(needs_port=True)
+
+    def __init__(
+        self, client: ClusterClient, target: Target, site: str, *, ttl_s: float, probe_s: float
+    ) -> None:
+        super().__init__(client, target.namespace, "", ttl_s=ttl_s, timeout_s=target.timeout_s)
+        self._reader = SiteReader(client, target)
+        self._site = site
+        probe = HealthCheck.tcp(
+            interval=probe_s, timeout=_PROBE_TIMEOUT_S, failures_before_critical=2
+        )
+        self._checks = (probe,) if probe_s else ()
+        self.listed: Sequence[SideInstance] = ()
+        """This site's instances and all copies at the last successful read."""
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return this site's instances and the copies of the other site."""
+        self.listed = await self._reader.read(wanted)
+        probe_ms = sum(each.interval_ms for each in self._checks)
+        return copies.for_mirror(self.listed, self._site, probe_ms)
+
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
+        """Register a copy. A new one is disabled, and an existing one stays as failover set it."""
+        old = copy.instance
+        state = old.status if old.healthy else Status.DOWN
+        instance = replace(old, status=state, healthy=True, checks=self._checks)
+        if previous is None or not previous.digest:
+            # Only a registered instance can be disabled, so it is stopping until then. The digest
+            # comes last, so that the next step repeats an interrupted write.
+            metadata = {**instance.metadata, DIGEST: ""}
+            await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
+            await self.switch(copy, enabled=False)
+        if (await self._register(copy, instance)).before.HasField("own"):
+            # An operator's override would hide the registered values.
+            await self._change(copy, native_pb2.InstanceChange(reset=True))
+        return True
+
+    async def switch(self, copy: SideInstance, *, enabled: bool) -> None:
+        """Enable or disable a copy."""
+        await self._change(copy, native_pb2.InstanceChange(out_of_service=not enabled))
+
+    async def _change(self, copy: SideInstance, change: native_pb2.InstanceChange) -> None:
+        target = InstanceRef(self._key(copy), copy.instance.id, self._lease(copy))
+        await self._registrar.update(target, change)
+
+    def _key(self, copy: SideInstance) -> ServiceKey:
+        return valid_key(self._namespace, *copies.unqualified(copy.service))
