@@ -150,6 +150,7 @@ TEXTS: dict[str, tuple[str, str]] = {
     "rules_choice_rate": ("Calls per second", "每秒调用数"),
     "rules_choice_instances": ("Available instances", "可用实例数"),
     "rules_choice_stuck-transactions": ("Stuck transactions", "卡住的事务数"),
+    "rules_choice_link-age": ("Age of a site's copies", "距上次站点同步"),
     "rules_choice_open-breakers": ("Open breakers", "熔断数"),
     "rules_choice_cpu": ("Processor", "CPU 使用率"),
     "rules_choice_memory": ("Memory of a machine", "机器内存使用率"),

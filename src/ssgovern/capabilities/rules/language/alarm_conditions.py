@@ -48,7 +48,7 @@ METRICS: dict[str, Read[float]] = {
     **dict.fromkeys(("rate", "instances", "open-breakers", "stuck-transactions"), amount),
     "cpu": _cores,
     **dict.fromkeys(("memory", "disk", "load", "gc-time"), share),
-    **dict.fromkeys(("gc-pause", "loop-lag"), pause),
+    **dict.fromkeys(("gc-pause", "loop-lag", "link-age"), pause),
     **dict.fromkeys(("process-memory", "heap"), _bytes("")),
     **dict.fromkeys(("network", "disk-io"), _bytes("/s")),
 }

@@ -8,6 +8,7 @@ from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import AlarmRule, RuleDocument, SwitchRule, in_order
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.capabilities.sites.status import link_ages_s
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
 from ssgovern.capabilities.telemetry.alarms.items import read_item, read_record, write_item
@@ -72,6 +73,7 @@ class RealAlarmCluster:
             self._ask,
             lambda name: self._in(name).services(),
             lambda name: Coordinator(self._in(name).capability(TRANSACTIONS)).count_stuck(),
+            lambda name: link_ages_s(self._in(name), self._wall_ms()),
             rules,
             starts_ms,
         )

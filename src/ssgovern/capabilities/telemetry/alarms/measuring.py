@@ -23,6 +23,7 @@ from ssgovern.errors import SsGovernError
 A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
 CountStuck = Callable[[str], Awaitable[Mapping[str, int]]]
+ReadLinkAges = Callable[[str], Awaitable[Mapping[str, float]]]
 
 _GROUPS_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
 """The most groups of calls, senders or series, and points that one query may ask for."""
@@ -43,6 +44,7 @@ async def measure(
     ask: AskCollectors,
     services: ListServices,
     stuck: CountStuck,
+    link_ages: ReadLinkAges,
     rules: AlarmRules,
     starts_ms: Sequence[int],
 ) -> Measurements:
@@ -59,6 +61,8 @@ async def measure(
             if any(each.metric == "instances" for each in needed):
                 # The registry knows only the present, so this counts for the latest interval only.
                 found[starts_ms[-1]][namespace].instances = _available(await services(namespace))
+            if any(each.metric == readings.LINK_AGE for each in needed):
+                found[starts_ms[-1]][namespace].link_ages_s = await link_ages(namespace)
             for start_ms in starts_ms:
                 measurer = _IntervalMeasurer(ask, namespace, found[start_ms][namespace])
                 await measurer.add_calls([e for e in needed if e.metric in readings.OF_CALLS])

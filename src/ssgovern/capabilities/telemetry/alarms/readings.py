@@ -40,6 +40,7 @@ OF_RULES: Mapping[str, Sequence[str]] = {
     "open-breakers": ("process.breakers.open", "process.instances.ejected"),
 }
 STUCK = "stuck-transactions"
+LINK_AGE = "link-age"
 ADDS_UP = ("cpu", "load")
 """The metrics that measure work shared among instances, and so fall when instances are added."""
 
@@ -85,6 +86,8 @@ class IntervalData:
     """Available instances by service; None if the registry was not asked."""
     stuck: Mapping[str, int] | None = None
     """Stuck transactions by the service that began them; None if the nodes were not asked."""
+    link_ages_s: Mapping[str, float] | None = None
+    """The age of each linked site's copies; None if the registry was not asked."""
     is_complete: bool = False
     """Whether all collectors answered, so that a service without calls really had none."""
 
@@ -116,6 +119,8 @@ def is_zero_if_absent(when: AlarmCondition, interval: IntervalData) -> bool:
         return interval.instances is not None
     if when.metric == STUCK:
         return interval.stuck is not None
+    if when.metric == LINK_AGE:
+        return interval.link_ages_s is not None
     # Versions and instances are retired on purpose.
     return when.metric == "rate" and when.on in ("service", "route") and interval.is_complete
 
@@ -137,9 +142,13 @@ def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmRea
 
     A machine's reading appears once under `*`, and once under each service that runs on it.
     """
-    if when.metric in ("instances", STUCK):
-        counts = interval.stuck if when.metric == STUCK else interval.instances
-        return {(k, ""): AlarmReading(n, n) for k, n in (counts or {}).items()}
+    of_nodes: dict[str, Mapping[str, float] | None] = {
+        "instances": interval.instances,
+        STUCK: interval.stuck,
+        LINK_AGE: interval.link_ages_s,
+    }
+    if when.metric in of_nodes:
+        return {(k, ""): AlarmReading(n, n) for k, n in (of_nodes[when.metric] or {}).items()}
     if (quantity := quantity_of(when)) is None:
         found = _of_calls(when, interval)
     else:

@@ -12,7 +12,7 @@ ALARMS_PATH, ALARM_PATH = "/telemetry/alarms", "/telemetry/alarm"
 _AFTER_MS = 15 * 60_000
 
 _SHARES = ("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load", "gc-time")
-_DURATIONS = ("p50", "p95", "p99", "loop-lag", "gc-pause")
+_DURATIONS = ("p50", "p95", "p99", "loop-lag", "gc-pause", "link-age")
 _BYTES = {"process-memory": "", "heap": "", "network": "/s", "disk-io": "/s"}
 
 _WORDS = {
@@ -37,6 +37,7 @@ _WORDS = {
     "instances": "可用实例数",
     "open-breakers": "熔断数",
     "stuck-transactions": "卡住的事务数",
+    "link-age": "距上次站点同步",
     "load": "并发负载",
     "cpu": "CPU 使用率",
     "memory": "内存使用率",

@@ -107,7 +107,10 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
     async def stuck(namespace: str) -> dict[str, int]:
         return {"orders": 2, "my script": 1}
 
-    found = asyncio.run(measure(ask, services, stuck, rules, [AT_MS]))
+    async def link_ages(namespace: str) -> dict[str, float]:
+        return {"site-east": 75.0, "site-north": 4.0}
+
+    found = asyncio.run(measure(ask, services, stuck, link_ages, rules, [AT_MS]))
     assert bool(found.problems) == (stores is None)
     ledger = AlarmLedger()
     watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)
@@ -133,6 +136,7 @@ CASES = [
     ("*", "refused-ratio, above: 5%", {"orders": (0.25, 0)}),
     ("*", "stuck-transactions, above: 0", {"orders": (2, 0), "my-script": (1, 0)}),
     ("web", "stuck-transactions, below: 1", {"web": (0, 0)}),
+    ("*", "link-age, above: 1m", {"site-east": (75, 0)}),
     ("*", "open-breakers, above: 0", {"orders": (3, 0)}),
     ("*", "p50, above: 1ms", {"orders": (0.01, 0)}),
     ("*", "p95, above: 1ms", {"orders": (0.1, 0)}),
