@@ -60,7 +60,9 @@ def linked(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         stack.callback(link.wait, 60)
         stack.callback(link.send_signal, 15)
         then_ms = round(time.time() * 1000) - 600_000
-        dead = status.LinkReport("west-a", "north-1:7420", 1, then_ms, then_ms, 12, 12, "", "<b>cut")
+        dead = status.LinkReport(
+            "west-a", "north-1:7420", 1, then_ms, then_ms, 12, 12, "", "<b>cut"
+        )
         stored = [(status.service_of("north"), dead.to_instance())]
         west.registry.register_all(stored, group=status.GROUP)
         one = Linked(west, east)
@@ -106,26 +108,6 @@ def test_a_wrong_option_is_explained(linked: Linked, words: list[str], advice: s
     assert advice in said
 
 
-def test_a_link_that_cannot_write_its_copies_says_why(linked: Linked) -> None:
-    """Nodes that may not probe the other site reject the copies, and the link is not current."""
-    words = ("sites", "link", f"south={linked.east.address}", "--interval", "0.2")
-    with ssgovern.blocking.connect(linked.east.address, timeout=60.0) as there:
-        there.register("far", host="192.0.2.1", port=8080)
-        at = ("-s", linked.west.node.address, "--token", linked.west.token)
-        link = ForkedCommand([*words, *at, "--service", "far"])
-        try:
-            wait_until(
-                lambda: "allowed_networks" in linked.command("list")[1],
-                lambda: linked.command("list"),
-            )
-        finally:
-            link.send_signal(15)
-            assert link.wait(60) == 0
-    [south] = [it for it in json.loads(linked.command("list", "--json")[1]) if it["site"] == "south"]
-    assert south["in_step_ms"] == 0
-    assert linked.command("forget", "south")[0] == 0
-
-
 def test_a_stale_site_raises_an_alarm_until_it_is_forgotten(linked: Linked, tmp_path: Path) -> None:
     """The alarm needs no running link, and `sites list` fails for as long."""
     west = linked.west
@@ -147,7 +129,8 @@ def test_a_stale_site_raises_an_alarm_until_it_is_forgotten(linked: Linked, tmp_
             wait_until(lambda: history() == [("site-north", "firing")], history, seconds=120)
         finally:
             collector.kill()
-    assert linked.command("list")[0] == 1
+    code, listed = linked.command("list", "--json")
+    assert (code, [each["state"] for each in json.loads(listed)]) == (1, ["current", "silent"])
     assert "1 report" in linked.command("forget", "north")[1]
     assert linked.command("list")[0] == 0
     assert "not linked" in linked.command("forget", "north")[1]

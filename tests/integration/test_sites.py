@@ -85,6 +85,7 @@ class LinkedCluster:
     async def issue_tokens(self) -> None:
         """Write the token of this site's links, and the read-only one for the other site."""
         async with self.connect() as registry:
+            await registry.wait_connected()
             access = AccessAdministration(registry)
             own = ["read", "register", "write", "config-publish", *ITEMS]
             await access.set_role("link", [("default", "*", own)])
@@ -144,6 +145,7 @@ class Story:
             for step in (
                 self.calls_stay_local,
                 self.other_protocols_and_groups,
+                self.rejected_copy,
                 self.configuration,
                 self.dead_service,
                 self.cut_link,
@@ -245,6 +247,18 @@ class Story:
         assert not await self.here.get("private")
         for each in (hidden, twins[0]):
             await each.deregister()
+
+    async def rejected_copy(self) -> None:
+        """A copy that the nodes may not probe is a problem for as long as its original exists."""
+
+        async def names_the_setting() -> list[bool]:
+            [site] = await linked_sites(self.here)
+            return ["allowed_networks" in each.problems for each in site.links]
+
+        far = await self.there.register("far", group="shop", host="10.99.1.1", port=8080)
+        await self.until(names_the_setting, [True, True])
+        await far.deregister()
+        await self.until(names_the_setting, [False, False])
 
     async def configuration(self) -> None:
         """Items travel from their home only, although both directions copy everything."""

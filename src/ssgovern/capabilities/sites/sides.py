@@ -14,6 +14,7 @@ from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.sites import copies, status
 from ssgovern.cli.options import Target
 from ssgovern.client.registering.registrar import InstanceRef
+from ssgovern.client.registering.registration import checked
 from ssgovern.client.values import ServiceSummary
 from ssgovern.model import ServiceKey, Status, valid_key
 from ssgovern.model.health import HealthCheck
@@ -126,7 +127,7 @@ class ThisSite(OurSide):
         """Register a copy. A new one is disabled, and an existing one stays as failover set it."""
         old = copy.instance
         state = old.status if old.healthy else Status.DOWN
-        instance = replace(old, status=state, healthy=True, checks=self._checks)
+        instance = checked(replace(old, status=state, healthy=True, checks=self._checks))
         if previous is None or not previous.digest:
             # Only a registered instance can be disabled, so it is stopping until then. The digest
             # comes last, so that the next step repeats an interrupted write.
