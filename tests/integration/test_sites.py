@@ -210,8 +210,13 @@ class Story:
     async def other_protocols_and_groups(self) -> None:
         """A service that runs only in the east is enabled, with its protocol's own fields."""
         info = {
-            **{"instanceId": "c", "hostName": "cart.east", "ipAddr": EAST, "app": "CART"},
-            **{"status": "UP", "port": {"$": 8080, "@enabled": "true"}, "vipAddress": "carts"},
+            "instanceId": "c",
+            "hostName": "cart.east",
+            "ipAddr": EAST,
+            "app": "CART",
+            "status": "UP",
+            "port": {"$": 8080, "@enabled": "true"},
+            "vipAddress": "carts",
             "dataCenterInfo": {"name": "MyOwn"},
         }
         trust = ssl.create_default_context(cafile=self.west.ca)

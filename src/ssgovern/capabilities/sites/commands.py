@@ -94,7 +94,8 @@ async def link(target: Target, /, others: dict[str, str], **given: Any) -> None:
       ss-govern sites link east=east-1 north=north-1 --always 'search-*' --config 'shop-*'
     """
     files = {kind: given.pop(f"site_{kind}") for kind in _FILES}
-    options = LinkOptions(**given | {"name": given["name"] or socket.gethostname()})
+    given["name"] = given["name"] or socket.gethostname()
+    options = LinkOptions(**given)
     check_instance_id(options.name)
     if 0 < options.probe < 1:
         raise click.UsageError("--probe is at least 1, or 0 for no checks")
