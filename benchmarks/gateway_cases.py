@@ -102,7 +102,9 @@ async def _load(gateway: _Gateway, seconds: float) -> tuple[float, float]:
     found = re.search(r"(?s)(\d+) requests in .*Requests/sec: *([\d.]+)", text)
     if found is None or "Non-2xx" in text or "Socket errors" in text:
         raise RuntimeError(f"not every request was answered:\n{text}")
-    return float(found[2]), (sum(map(scheduled_s, gateway.pids)) - before_s) / int(found[1])
+    # A cold JVM may answer nothing during a short warm-up.
+    answered = max(1, int(found[1]))
+    return float(found[2]), (sum(map(scheduled_s, gateway.pids)) - before_s) / answered
 
 
 def _median(values: Sequence[float], unit: Unit = "s") -> Figure:
