@@ -40,7 +40,8 @@ _CLIENT_VARIABLES = frozenset(
         *("CONFIG", "SERVER", "NAMESPACE", "GROUP", "TIMEOUT", "DEBUG", "CACHE_DIR"),
         *("FAILPOINTS", "TLS", "TOKEN", "TOKEN_FILE", "PURE_PYTHON"),
         *("REPORT", "REPORT_INTERVAL", "REPORT_TRACE_SHARE", "REPORT_SAMPLES"),
-        *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE"),
+        *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE", "RUN_PIPE", "MIGRATE_CREDENTIALS"),
+        *("ENVOY", "STATE_DIR", "OFFLINE", "SERVICES"),
     )
 )
 """Environment variables that are meant for the command line or the SDK, not for a node.
