@@ -70,6 +70,17 @@ def test_the_first_call_to_a_name_obeys_its_rules(
     assert get(PORT, host="Orders") == (200, "v2")
 
 
+def test_a_hyphen_in_a_url_stands_for_an_underscore(
+    registry: ssgovern.blocking.Registry, callees: list[HttpCallee]
+) -> None:
+    """A service that has the very name comes first, even if it appears later."""
+    registry.register("user_api", host="127.0.0.1", port=callees[0].port)
+    assert call("http://user-api/") == get(PORT, host="user_api") == (200, "v1")
+    registry.register("user-api", host="127.0.0.1", port=callees[1].port)
+    wait_until(lambda: call("http://user-api/") == (200, "v2"))
+    assert get(PORT, host="user_api") == (200, "v1")
+
+
 def test_what_is_no_service_passes(callees: list[HttpCallee]) -> None:
     """Addresses, hosts with a port and tunnels reach their target; the proxy is not its own."""
     port = callees[0].port

@@ -104,7 +104,9 @@ def test_a_rejection_is_reported_and_the_last_routes_stay(envoy: Served) -> None
 def test_envoy_accepts_a_sidecars_table_with_outside_hosts(envoy: Served) -> None:
     """Names that are no service share one virtual host, which leads to the resolving cluster."""
     outside = ["api.example", "minio"]
-    resources = outbound_resources(free_port(), envoy.directory.learning_socket, [], {}, outside)
+    resources = outbound_resources(
+        free_port(), envoy.directory.learning_socket, [], {}, {}, outside
+    )
     envoy.run(envoy.replace(resources))
     assert '"minio:80"' in envoy.admin("/config_dump?resource=dynamic_route_configs")
     assert "ssg-outside::" in envoy.admin("/clusters")

@@ -65,14 +65,16 @@ class SidecarLayout(_Unprepared):
     def compose(self, steering: Steering) -> Composition:
         """Return the resources of both directions."""
         for name in steering.callees.keys() - self._services:
-            state = steering.state_of(name)
-            if state is not None and (state.listed or has_own(state.rules)):
+            if _is_service(steering, name):
                 self._services.add(name)
         services = {name: steering.callees[name].host for name in sorted(self._services)}
-        outside = [name for name, passes in self._names.items() if passes and name not in services]
+        aliases = {name.replace("_", "-"): name for name in services if "." not in name}
+        aliases = {alias: name for alias, name in aliases.items() if alias not in services}
+        known = services.keys() | aliases.keys()
+        outside = [name for name, passes in self._names.items() if passes and name not in known]
         filters = steering.compiler.http_filters()
         resources = {
-            **outbound_resources(self._port, self._socket, filters, services, outside),
+            **outbound_resources(self._port, self._socket, filters, services, aliases, outside),
             **keyed(filters=steering.compiler.extensions().values()),
         }
         if self._inbound is not None:
@@ -97,6 +99,9 @@ class SidecarLayout(_Unprepared):
             steering, name, FIRST_LIST_S - FIRST_LIST_OF_HOST_S
         ):
             return False
+        if is_label and "-" in name and not _is_service(steering, name):
+            # Envoy and Java reject a URL with `_` in its host.
+            await self.learn(steering, name.replace("-", "_"))
         if name not in self._names:
             return False
         self._names[name] = True
@@ -130,6 +135,11 @@ class SidecarLayout(_Unprepared):
                     return _response(b"307 Temporary Redirect", b"", location)
         body = f"ss-govern: no node has answered whether {name} is a service.\n"
         return _response(b"503 Service Unavailable", body.encode())
+
+
+def _is_service(steering: Steering, name: str) -> bool:
+    state = steering.state_of(name)
+    return state is not None and bool(state.listed or has_own(state.rules))
 
 
 async def _answered(steering: Steering, name: str, timeout_s: float) -> bool:

@@ -62,10 +62,15 @@ def outbound_resources(
     learning_socket: Path,
     filters: Sequence[Json],
     services: Mapping[str, Json],
+    aliases: Mapping[str, str],
     outside: Collection[str],
 ) -> Resources:
     """Return what carries the program's calls. `services` are compiled virtual hosts."""
-    hosts = [{**host, "domains": _domains([name])} for name, host in services.items()]
+    other = {name: [alias] for alias, name in aliases.items()}
+    hosts = [
+        {**host, "domains": _domains([name, *other.get(name, ())])}
+        for name, host in services.items()
+    ]
     if outside:
         passing = [{"match": _ALL, "route": _PASS}]
         hosts.append({"name": _OUTSIDE, "domains": _domains(outside), "routes": passing})
