@@ -393,7 +393,9 @@ def test_time_outs_end_a_hung_attempt_but_no_event_stream(
 
     proxy.load(rules_of(call="[{timeout: 1s}]"), [instance_of(good)])
     with closing(HTTPConnection("127.0.0.1", proxy.port, timeout=60)) as connection:
-        connection.request("GET", "/stream", headers={"accept": "text/event-stream"})
+        # Clients of the Model Context Protocol accept both.
+        accepted = "application/json, text/event-stream"
+        connection.request("GET", "/stream", headers={"accept": accepted})
         stream = connection.getresponse()
         good.mode = "hang"
         assert proxy.call().status == 504

@@ -43,7 +43,7 @@ _COMBINATIONS_MAX = 25 * ROUTES_MAX
 """Bounds the work on combinations of rules, most of which may contradict themselves."""
 _TIMEOUT_MS_MAX = 999_999_999
 _HOST_DRAWS = 8
-_EVENT_STREAM = header_fits("accept", ("text/event-stream*",))
+_EVENT_STREAM = header_fits("accept", ("~.*text/event-stream.*",))
 GRPC_RETRIES = {
     "resource-exhausted": 429,
     "internal": 500,
