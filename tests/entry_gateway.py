@@ -145,7 +145,8 @@ class Gateway:
             return stream
         seen = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
         more = {"path": request.raw_path, "size": len(await request.content.read())}
-        return web.json_response(seen | more, headers={"x-powered-by": "test"})
+        own = {"x-powered-by": "test", "vary": "Cookie", "access-control-allow-credentials": "true"}
+        return web.json_response(seen | more, headers=own)
 
 
 @contextmanager

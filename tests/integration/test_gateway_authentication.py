@@ -23,6 +23,7 @@ from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import rules_for
+from ssgovern.errors import InvalidArgumentError
 
 SIGNER, SECRET = Ed25519PrivateKey.generate(), b"0123456789abcdef" * 2
 
@@ -114,6 +115,7 @@ def test_a_token_must_be_signed_current_and_meant_for_the_entry(gateway: Gateway
     good = {"iss": "me", "aud": "shop", "sub": "ann"}
     seen = gateway.call("/", bearer(**good, role="clerk") | {"x-role": "boss"}).seen
     assert (seen["ssg-consumer"], seen["x-role"]) == ("ann", "clerk")
+    assert gateway.status("/", {"authorization": f"bearer {token(**good)}"}) == 200
     forged = {"x-role": "boss", "x_role": "boss", "cookie": f"session={token(**good)}"}
     assert not {"x-role", "x_role"} & gateway.call("/", forged).seen.keys()
     gateway.received.clear()
@@ -162,6 +164,21 @@ def test_key_sets_come_from_an_issuer_or_a_file(gateway: Gateway) -> None:
     gateway.credentials = Credentials()
     assert len(gateway.load(text)) == 4
     assert gateway.status("/a", bearer(iss=issuer, sub="ann")) == 503
+
+
+def test_a_key_set_outlives_a_restart_while_its_issuer_is_down(gateway: Gateway) -> None:
+    """The issuer's answer, when there is one, replaces the stored keys."""
+    url = f"http://127.0.0.1:{gateway.served_port}/kept"
+    text = f'{HEAD}- {{forward: orders, auth: {{jwt: {{jwks: "{url}"}}}}}}'
+    other = PUBLIC | {"x": coded(Ed25519PrivateKey.generate().public_key().public_bytes_raw())}
+    for keys, status in (([], 503), ([PUBLIC], 200), ([], 200), ([other], 401), ([], 401)):
+        gateway.documents = {"/kept": json.dumps({"keys": keys}) if keys else "down"}
+        watcher = CredentialWatcher(None, lambda: None, gateway.directory / ".key-sets")
+        watcher.want(rules_for("gateway", documents_of(text), 0))
+        watch(watcher, lambda started=watcher: started.is_settled)
+        gateway.credentials = watcher.current
+        gateway.load(text)
+        assert gateway.status("/", bearer(sub="ann")) == status
 
 
 def test_a_service_that_is_asked_decides(gateway: Gateway) -> None:
@@ -285,3 +302,36 @@ rules:
         told = " ".join(each.outcome for each in entrance.explanation.steps)
         status = re.search("(?:answers|others get) ([0-9]+)|$", told)[1] or "200"
         assert gateway.status(path, {"host": "shop.test"}) == int(status), path
+
+
+def test_odd_paths_reach_only_an_entry_that_every_reading_fits(gateway: Gateway) -> None:
+    """`%2F` and `;` pass after a prefix, unless they lead upwards or around an earlier guard."""
+    text = f"""{HEAD}
+- {{match: {{path: "*.css"}}, forward: web}}
+- {{match: {{path: /admin/*}}, forward: web, auth: keys}}
+- {{match: {{path: /Docs/secret/*}}, forward: web, auth: keys}}
+- {{match: {{path: [/npm, /npm/*, /包/*]}}, forward: web, strip: /npm, odd-paths: true}}
+- {{match: {{path: /git/*, method: GET}}, forward: web, auth: keys, odd-paths: true}}
+- {{match: {{path: /docs/*}}, forward: web, odd-paths: true}}
+- {{forward: web}}"""
+    [problem] = gateway.load(text + consumers(ann="a"))
+    assert problem.startswith("gateway.entry#6 refuses odd paths: gateway.entry#3 comes first")
+    assert gateway.call("/npm/@a%2Fb;v=1?c=%2F").seen["path"] == "/@a%2Fb;v=1?c=%2F"
+    assert gateway.call("/git/a%2fb", {"x-api-key": "a"}).seen["path"] == "/git/a%2fb"
+    assert gateway.status("/git/a%2Fb", method="PUT") == 400
+    refused = (
+        "/npm/..%2Fadmin/a /npm/a%2F..%2F..%2Fadmin/a /npm/%2e%2e%2Fadmin/a /npm/a%2f.. /npm;a/b"
+        " /npm/a%2F..;/b /npm/..%5Cadmin /npm/a;%00 /npm%2Fa /docs/secret%2Fa /admin%2Fa /a;b"
+    )
+    wanted = dict.fromkeys(refused.split(), 400) | {"/git/a;.css": 401, "/npm/..;/admin/a": 401}
+    wanted |= dict.fromkeys(("/docs/a", "/npm/a%2F.hidden", "/%E5%8C%85/a%2Fb"), 200)
+    assert {path: gateway.status(path) for path in wanted} == wanted
+    rules = rules_for("gateway", documents_of(text), 0)
+    for path, status in wanted.items():
+        told = explain_entry(rules, "gateway", "shop.test", request_from(path=path)).explanation
+        assert ("answers 400" in told.result) == (status == 400), path
+
+    gateway.load(f"{HEAD}- {{forward: web}}")
+    assert [gateway.status(each) for each in ("/a%2Fb", "/a%5cb", "/a;b")] == [400, 400, 200]
+    with pytest.raises(InvalidArgumentError, match=r"such as /files/\*"):
+        check_text(f"{HEAD}- {{match: {{path: '*.css'}}, forward: web, odd-paths: true}}")

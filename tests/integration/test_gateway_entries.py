@@ -194,6 +194,17 @@ def test_cors_is_answered_before_authentication(gateway: Gateway) -> None:
     assert gateway.received == []
 
 
+def test_cors_varies_by_origin_and_alone_decides_on_credentials(gateway: Gateway) -> None:
+    """A service's own header cannot let every site send cookies."""
+    gateway.load(f"""{HEAD}
+- forward: orders
+  cors: {{origins: "*"}}""")
+    for headers in ({}, {"origin": "https://a.test"}):
+        reply = gateway.call("/", headers)
+        assert reply.headers["vary"] == "Cookie,Origin"
+        assert reply.headers["access-control-allow-credentials"] is None
+
+
 def test_streams_pass_at_once_and_outlive_a_change_of_entries(gateway: Gateway) -> None:
     """Compression leaves event streams alone, and no route has a time-out of its own."""
     text = f"{HEAD}- {{forward: orders, compress: true}}"

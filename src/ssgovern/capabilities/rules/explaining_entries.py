@@ -39,9 +39,15 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     path, tried = _normal(request.path), meaning.entries_at(host, rules.entries)
     headers = {n: v for n, v in request.headers.items() if not n.startswith("ssg-")}
     outside = replace(request, path=path, lane="", headers=headers | {"host": host})
-    is_guarded = any(map(meaning.is_barrier, tried))
-    if re.search("(?i)%2f|%5c", path) or (is_guarded and re.fullmatch(meaning.AMBIGUOUS, path)):
-        return _answered([], "entry", _AMBIGUOUS)
+    if re.fullmatch(meaning.ambiguous_at(tried), path):
+        tried = [
+            entry
+            for entry, rival in meaning.odd_path_entries(tried)
+            if not rival and re.fullmatch(meaning.odd_paths_of(entry), path)
+            if _fits(entry.match, outside)
+        ]
+        if not tried or re.fullmatch(meaning.MISLEADING, path):
+            return _answered([], "entry", _AMBIGUOUS)
     at = next((n for n, each in enumerate(tried) if _fits(each.match, outside)), len(tried))
     guards = [(meaning.guard_of(each), each.answer) for each in tried[: at + 1]]
     for number, earlier in enumerate(tried[:at]):

@@ -137,10 +137,10 @@ async def gateway(
     ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
     labels = {**meta, "zone": zone} if zone else meta
     announce = announcer(target)
-    credentials = CredentialWatcher(certificates, lambda: steering.recompose())
+    directory = directory_for(state_dir, host, min(ports.values()))
+    credentials = CredentialWatcher(certificates, lambda: steering.recompose(), directory.key_sets)
     if certificates is not None and not credentials.current.certificates:
         raise ConfigError(f"{certificates} holds no certificate with its key: see docs/gateway.md")
-    directory = directory_for(state_dir, host, min(ports.values()))
     supervisor = EnvoySupervisor(
         find_envoy(envoy), directory, service, announce, concurrency=concurrency
     )

@@ -83,9 +83,10 @@ def _provider(check: model.JwtCheck, key_set: str) -> Resource:
         "forward": True,
         "jwt_cache_config": {"jwt_cache_size": 1_000},
         "from_headers": [
-            {"name": name, "value_prefix": "Bearer " * (name == "authorization")}
+            {"name": name, "value_prefix": prefix}
             for source, name in places
             if source == "header"
+            for prefix in (("Bearer ", "bearer ") if name == "authorization" else ("",))
         ],
         "from_params": [name for source, name in places if source == "query"],
         "from_cookies": [name for source, name in places if source == "cookie"],
@@ -107,16 +108,25 @@ def filter_settings(entry: model.EntryRule, credentials: Credentials) -> Resourc
         found[CORS] = cors_settings(entry.cors)
     if entry.compress:
         found[GZIP] = ENABLED
-    if (edits := entry.response_headers) != model.HeaderEdits():
-        changes = [
-            *({"remove": name} for name in edits.remove),
-            *({"append": header_option(*each)} for each in edits.set),
-        ]
+    if changes := _response_changes(entry):
         found[HEADERS] = extension(
             "filters.http.header_mutation.v3.HeaderMutationPerRoute",
             mutations={"response_mutations": changes},
         )
     return found
+
+
+def _response_changes(entry: model.EntryRule) -> list[Resource]:
+    edits = entry.response_headers
+    changes: list[Resource] = [{"remove": name} for name in edits.remove]
+    if entry.cors and not entry.cors.credentials:
+        # Envoy echoes the origin even for `*`, so a service's header would trust every site.
+        changes.append({"remove": "access-control-allow-credentials"})
+    changes += ({"append": header_option(*each)} for each in edits.set)
+    if entry.cors:
+        # Otherwise a cache gives one origin's answer to another.
+        changes.append({"append": {"header": {"key": "vary", "value": "Origin"}}})
+    return changes
 
 
 def _addresses(entry: model.EntryRule) -> Resource:

@@ -15,6 +15,7 @@ import urllib.request
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from hashlib import sha256
 from http.client import HTTPException
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -109,8 +110,14 @@ def _usable(text: str | bytes, name: str, *, allows_secrets: bool) -> KeySet:
 class CredentialWatcher:
     """Reads a folder every second, and fetches key sets every minute."""
 
-    def __init__(self, directory: Path | None, on_change: Callable[[], None]) -> None:
-        """Read the folder once. Raises InvalidArgumentError for an unusable certificate."""
+    def __init__(
+        self, directory: Path | None, on_change: Callable[[], None], cache: Path | None = None
+    ) -> None:
+        """Read the folder once. Raises InvalidArgumentError for an unusable certificate.
+
+        Fetched key sets are kept in the folder `cache`, for a start while their issuer is down.
+        """
+        self._cache = cache
         self.current = Credentials()
         self._directory = directory
         self._on_change = on_change
@@ -172,15 +179,31 @@ class CredentialWatcher:
         except (OSError, ValueError, HTTPException) as error:
             reason = getattr(error, "strerror", "") or str(error) or "no answer in time"
             found = KeySet("", f"cannot read {_shown(source)}: {_shown(reason):.200}")
+        stored = await loop.run_in_executor(None, self._through_cache, source, found)
         if source not in self._due_s:
             return
         pause_s = POLL_S if source.startswith("file:") else REFRESH_S if found.text else RETRY_S
         self._due_s[source] = loop.time() + pause_s
         known = self.current.key_sets
-        has_keys = source in known and bool(known[source].text)
-        self._log(source, found.problem if has_keys else "")
-        if found.text or not has_keys:
-            self._set(key_sets={**known, source: found})
+        usable = next((e for e in (found, known.get(source), stored) if e and e.text), None)
+        self._log(source, found.problem if usable else "")
+        self._set(key_sets={**known, source: usable or found})
+
+    def _through_cache(self, source: str, found: KeySet) -> KeySet | None:
+        """Store a fetched key set, and return the one that was stored before."""
+        if self._cache is None or source.startswith("file:"):
+            return None
+        path, stored = self._cache / sha256(source.encode()).hexdigest(), None
+        try:
+            with suppress(FileNotFoundError):
+                stored = _usable(_read(path), path.name, allows_secrets=False)
+            if found.text and found != stored:
+                self._cache.mkdir(exist_ok=True)
+                (new := path.with_suffix(".new")).write_text(found.text, "utf-8")
+                new.replace(path)
+        except OSError as error:
+            self._log("cache", f"cannot keep key sets in {self._cache}: {error.strerror}")
+        return stored
 
     def _read_key_set(self, source: str) -> KeySet:
         if source.startswith("file:"):

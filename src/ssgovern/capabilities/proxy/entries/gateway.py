@@ -44,7 +44,7 @@ class GatewayResources(NamedTuple):
     extensions: list[Resource]
     secrets: list[Resource]
     problems: list[str]
-    """Why entries answer 503."""
+    """Why entries answer 503, or are obeyed only in part."""
 
 
 class _EntryRoutes(NamedTuple):
@@ -74,6 +74,13 @@ def compile_gateway(
         compiled[id(entry)], problem = _compile_entry(entry, options, callees, credentials)
         problems += [f"{entry.id} answers 503: {problem}"] if problem else []
     hosts = sorted({meaning.ANY_HOST, *(host for each in rules.entries for host in each.hosts)})
+    tried = {host: meaning.entries_at(host, rules.entries) for host in hosts}
+    problems += dict.fromkeys(
+        f"{entry.id} refuses odd paths: {rival} comes first, and may guard some of its paths"
+        for entries in tried.values()
+        for entry, rival in meaning.odd_path_entries(entries)
+        if rival
+    )
     forwarded = sorted({each.forward for each in rules.entries} & callees.keys())
     table = {
         **TABLE,
@@ -86,7 +93,7 @@ def compile_gateway(
             *guard.table.get("request_headers_to_remove", ()),
         ],
         "virtual_hosts": [
-            *(_host(each, rules, compiled) for each in hosts),
+            *(_host(host, each, rules, compiled) for host, each in tried.items()),
             *({**callees[each].host, "domains": [admitting.domain_of(each)]} for each in forwarded),
         ],
     }
@@ -114,16 +121,16 @@ def compile_gateway(
     )
 
 
-def _host(host: str, rules: RuleSet, compiled: Mapping[int, _EntryRoutes]) -> Resource:
-    entries = meaning.entries_at(host, rules.entries)
+def _host(
+    host: str, entries: Sequence[EntryRule], rules: RuleSet, compiled: Mapping[int, _EntryRoutes]
+) -> Resource:
     routes: list[Resource] = []
     if host.startswith("*") and any(each.hosts for each in rules.entries):
         # Such a host fits no entry's name, but a server may read one of these names in it.
         plain = {"safe_regex": {"regex": meaning.PLAIN_HOST}}
         odd = {"name": ":authority", "string_match": plain, "invert_match": True}
         routes.append(_refusal({"prefix": "", "headers": [odd]}, 400, "The host is ambiguous."))
-    if any(map(meaning.is_barrier, entries)):
-        routes.append(_refusal({"safe_regex": {"regex": meaning.AMBIGUOUS}}, 400, _AMBIGUOUS))
+    routes += _ambiguous_routes(entries, compiled)
     # Lookalikes wait for an entry with another guard, so that most requests meet none of them.
     waiting: list[Resource] = []
     before = None
@@ -134,6 +141,25 @@ def _host(host: str, rules: RuleSet, compiled: Mapping[int, _EntryRoutes]) -> Re
         routes += compiled[id(entry)].routes
         waiting += compiled[id(entry)].lookalikes
     return {"name": f"entries {host}", "domains": [host], "routes": routes}
+
+
+def _ambiguous_routes(
+    entries: Sequence[EntryRule], compiled: Mapping[int, _EntryRoutes]
+) -> Iterator[Resource]:
+    """Yield the routes that decide on all ambiguous paths, so that no other route meets one."""
+
+    def path_fits(expression: str, *, is_inverted: bool = False) -> Resource:
+        test = {"safe_regex": {"regex": expression}}
+        return {"name": PATH_HEADER, "string_match": test, "invert_match": is_inverted}
+
+    ambiguous = meaning.ambiguous_at(entries)
+    for entry, rival in meaning.odd_path_entries(entries):
+        tests = [path_fits(meaning.odd_paths_of(entry)), path_fits(ambiguous)]
+        tests.append(path_fits(meaning.MISLEADING, is_inverted=True))
+        for route in () if rival else compiled[id(entry)].routes:
+            match = route["match"]
+            yield route | {"match": match | {"headers": [*match["headers"], *tests]}}
+    yield _refusal({"safe_regex": {"regex": ambiguous}}, 400, _AMBIGUOUS)
 
 
 def _compile_entry(

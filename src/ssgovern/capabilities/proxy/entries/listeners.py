@@ -98,7 +98,8 @@ def _manager(options: GatewayOptions, filters: Sequence[Resource]) -> Resource:
         http_filters=_filters(filters),
         normalize_path=True,
         merge_slashes=True,
-        path_with_escaped_slashes_action="REJECT_REQUEST",
+        # Each host's first routes refuse these, unless an entry has `odd-paths`.
+        path_with_escaped_slashes_action="KEEP_UNCHANGED",
         strip_trailing_host_dot=True,
         early_header_mutation_extensions=[_cleaning(options)],
         upgrade_configs=[{"upgrade_type": "websocket"}],

@@ -23,6 +23,7 @@ class AgentDirectory:
         self.grpc_socket = path / "grpc.sock"
         self.learning_socket = path / "names.sock"
         self.admin_socket = path / "admin.sock"
+        self.key_sets = path / "key-sets"
         self.bootstrap = path / "envoy.json"
         """Removed when Envoy's drain begins."""
         self.envoy_lock = path / "envoy.pid"

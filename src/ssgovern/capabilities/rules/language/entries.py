@@ -7,22 +7,30 @@ as the gateway sees them.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from string import punctuation
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
-from ssgovern.capabilities.rules.language.matching import WILDCARD, is_template, spans_segments
+from ssgovern.capabilities.rules.language.matching import (
+    WILDCARD,
+    is_template,
+    spans_segments,
+    split_negated,
+)
 from ssgovern.capabilities.rules.language.model import (
     Authentication,
     EntryRule,
     Match,
     captured_path,
+    path_prefixes,
 )
 
 ANY_HOST = "*"
-AMBIGUOUS = r".*(;|%(0[0-9a-dA-D]|2[eE])).*"
-"""Paths that servers read in different ways. Tomcat takes `/open/..;/admin` for `/admin`."""
+_SEPARATORS = "%2[fF]|%5[cC]"
+_NEVER_MEANT = r"%(0[0-9a-dA-D]|2[eE])"
+MISLEADING = rf".*(%5[cC]|{_NEVER_MEANT}|(/|%2[fF])\.\.?($|[/;%])).*"
+"""Paths that `odd-paths` does not admit, since a server may read them as leading upwards."""
 PLAIN_HOST = r"([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?"
 
 Guard = tuple[Authentication, tuple[str, ...], tuple[str, ...], str]
@@ -37,6 +45,48 @@ def guard_of(entry: EntryRule) -> Guard:
 def is_barrier(entry: EntryRule) -> bool:
     """Whether an entry refuses some requests or all, which later entries must then not receive."""
     return guard_of(entry) != OPEN or (entry.answer is not None and entry.answer.status >= 400)
+
+
+def ambiguous_at(entries: Iterable[EntryRule]) -> str:
+    """Return the expression of the paths that only `odd-paths` admits to a host's entries.
+
+    Servers read these in different ways: Tomcat takes `/admin;x/a` for `/admin/a`.
+    """
+    is_guarded = any(map(is_barrier, entries))
+    return f".*({_SEPARATORS}{f'|;|{_NEVER_MEANT}' * is_guarded}).*"
+
+
+def odd_path_entries(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
+    """Yield a host's entries with `odd-paths`, each with the id of an entry that cancels it, or "".
+
+    Every reading of an admitted path begins with the entry's prefix, so it fits that entry. Only an
+    earlier entry can therefore guard it otherwise.
+    """
+    for at, entry in enumerate(entries):
+        if entry.odd_paths:
+            prefixes = [each.casefold() for each in path_prefixes(entry.match)]
+            rivals = (
+                each.id
+                for each in entries[:at]
+                if is_barrier(each)
+                and (guard_of(each), each.answer) != (guard_of(entry), entry.answer)
+                and any(_may_begin_with(each.match, prefix) for prefix in prefixes)
+            )
+            yield entry, next(rivals, "")
+
+
+def _may_begin_with(match: Match, prefix: str) -> bool:
+    for pattern in split_negated(match.path)[0] or ["*"]:
+        start = unquote(WILDCARD.split(pattern)[0]).casefold() if pattern[0] == "/" else ""
+        if start.startswith(prefix) or prefix.startswith(start):
+            return True
+    return False
+
+
+def odd_paths_of(entry: EntryRule) -> str:
+    """Return the expression of the paths that begin with one of an entry's prefixes."""
+    starts = (quote(each, punctuation) for each in path_prefixes(entry.match))
+    return f"({'|'.join(map(re.escape, starts))}).*"
 
 
 def entries_at(host: str, entries: Iterable[EntryRule]) -> list[EntryRule]:

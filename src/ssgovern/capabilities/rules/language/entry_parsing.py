@@ -189,6 +189,11 @@ def _entry(**given: Any) -> model.EntryRule:
             )
         if own := [name for name, _ in match.headers if name.startswith(_OWN_HEADERS)]:
             raise RuleSyntaxError(f"the gateway removes {own[0]} from outside requests", "match")
+    if rule.odd_paths and not model.path_prefixes(rule.match):
+        raise RuleSyntaxError(
+            "it needs a 'match.path' such as /files/*, without '!', 'any', 'not' and 'rpc'",
+            "odd-paths",
+        )
     _check_template(rule.rewrite, rule.match, "rewrite")
     _check_template(rule.redirect.to if rule.redirect else "", rule.match, "redirect")
     return rule
@@ -263,6 +268,7 @@ def entry_reader(
         "headers": ("headers", lambda value: read_fields(value, headers)),
         "cors": ("cors", record(_cors, _CORS, "origins")),
         "compress": ("compress", flag),
+        "odd-paths": ("odd_paths", flag),
     }
     return record(_entry, fields)
 

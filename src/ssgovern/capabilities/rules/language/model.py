@@ -448,6 +448,8 @@ class EntryRule(Rule):
     response_headers: HeaderEdits = HeaderEdits()
     cors: CorsPolicy | None = None
     compress: bool = False
+    odd_paths: bool = False
+    """Whether a path may have `%2F` or `;` after one of the match's prefixes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -462,6 +464,14 @@ def captured_path(match: Match) -> str:
     """Return the pattern whose wildcards a rewrite can use, or "" if there is not exactly one."""
     wanted = [each for each in match.path if each[:1] != "!"]
     return wanted[0] if len(wanted) == 1 and wanted[0][:1] != "~" else ""
+
+
+def path_prefixes(match: Match) -> list[str]:
+    """Return the texts, each ending with `/`, after which any rest of a path fits a match."""
+    if match.any or match.not_ or match.rpc or any(each[:1] == "!" for each in match.path):
+        return []
+    starts = (each[:-1] for each in match.path or ("/*",) if each.endswith("/*"))
+    return [each for each in starts if each[0] == "/" and not {*each} & {*"*{;%"}]
 
 
 def matches_of(rule: Rule) -> Iterator[Match]:
