@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -32,7 +33,7 @@ class Linked(NamedTuple):
     """A site with a working link to the east, and a dead one to the north."""
 
     west: Guarded
-    east: NodeProcess
+    link: ForkedCommand
 
     def command(self, *words: str) -> tuple[int, str]:
         done = run_forked("sites", *words, "-s", self.west.node.address, "--token", self.west.token)
@@ -58,14 +59,14 @@ def linked(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterat
             ]
         )
         stack.callback(link.wait, 60)
-        stack.callback(link.send_signal, 15)
+        stack.callback(link.send_signal, signal.SIGTERM)
         then_ms = round(time.time() * 1000) - 600_000
         dead = status.LinkReport(
             "west-a", "north-1:7420", 1, then_ms, then_ms, 12, 12, "", "<b>cut"
         )
         stored = [(status.service_of("north"), dead.to_instance())]
         west.registry.register_all(stored, group=status.GROUP)
-        one = Linked(west, east)
+        one = Linked(west, link)
         wait_until(lambda: "search" in one.command("list")[1], lambda: one.command("list"))
         yield one
 
@@ -134,3 +135,13 @@ def test_a_stale_site_raises_an_alarm_until_it_is_forgotten(linked: Linked, tmp_
     assert "1 report" in linked.command("forget", "north")[1]
     assert linked.command("list")[0] == 0
     assert "not linked" in linked.command("forget", "north")[1]
+
+
+def test_copies_outlive_a_stopped_link_until_the_site_is_forgotten(linked: Linked) -> None:
+    """Forgetting removes the copies at once, and leaves the site's own instances."""
+    registry = linked.west.registry
+    linked.link.send_signal(signal.SIGTERM)
+    assert linked.link.wait(60) == 0
+    assert len(registry.get("orders")) == 2
+    assert "2 instances and 1 report" in linked.command("forget", "east")[1]
+    assert [each.id for each in (*registry.get("orders"), *registry.get("search"))] == ["orders-1"]

@@ -13,7 +13,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, ExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -184,11 +184,10 @@ class Story:
             try:
                 chosen = self.pay.choose()
                 reader, writer = await asyncio.open_connection(chosen.host, chosen.port)
+                with closing(writer):
+                    found.add(await reader.read())
             except (ssgovern.SsGovernError, OSError):
                 return {b"failed"}
-            found.add(await reader.read())
-            writer.close()
-            await writer.wait_closed()
         return found
 
     async def resolved(self) -> set[str]:

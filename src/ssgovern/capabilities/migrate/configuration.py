@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem, ConfigVersion
@@ -17,6 +19,8 @@ from ssgovern.errors import (
 )
 
 _TEXT = "text"
+_RETRY_STEPS = 10
+"""A rejected item is tried again after this many steps, because a right or key may have come."""
 _ADOPTED = "ssg-adopted"
 """The label that is added when an existing item is marked as a copy (`ItemStep.ADOPT`).
 
@@ -50,16 +54,20 @@ class ItemCopier:
         """The items that have already been handled. Each maps to its checksum in the old registry
         and its version in ss-govern, as they were when it was handled.
         """
+        self._steps = 0
+        self._retry_at: dict[tuple[str, str], int] = {}
+        """The items that were rejected, each with the step in which to try it again."""
 
     async def step(self) -> bool:
-        """Publish the items that may be copied; return whether both sides could be compared."""
+        """Publish the items that may be copied; return whether that succeeded for all of them."""
+        self._steps += 1
         try:
             await self._compare()
         except FAILURES as error:
             self._progress.problem("items", f"cannot copy configuration: {error}")
             return False
         self._progress.solved("items", "configuration is copied again")
-        return True
+        return not self._retry_at
 
     async def _compare(self) -> None:
         old = {(it.group, it.name): it for it in await self._source.read_items(self._wanted)}
@@ -69,6 +77,7 @@ class ItemCopier:
         for group, name in [key for key in self._settled if key not in old]:
             del self._settled[group, name]
             self._progress.solved((group, name))
+            self._forget_rejection((group, name))
             self._progress.note(
                 f"config {group}/{name} is gone from {self._origin} and stays in {self._title};"
                 " `ss-govern config delete` deletes it"
@@ -77,7 +86,9 @@ class ItemCopier:
         async def handle(key: tuple[str, str]) -> None:
             listed = ours.get(key)
             state = old[key].checksum, max(listed.version.version, listed.trial) if listed else 0
-            if self._settled.get(key) == state:
+            if self._settled.get(key) != state:
+                self._forget_rejection(key)
+            elif self._steps < self._retry_at.get(key, math.inf):
                 return
             self._progress.solved(key)
             try:
@@ -89,10 +100,18 @@ class ItemCopier:
             except SsGovernError as error:
                 if is_outage(error):
                     raise
-                self._progress.problem(key, f"cannot copy config {'/'.join(key)}: {error}")
+                text = f"cannot copy config {'/'.join(key)}: {error}"
+                self._progress.problem(("rejected", *key), text)
+                self._retry_at[key] = self._steps + _RETRY_STEPS
+            else:
+                self._forget_rejection(key)
             self._settled[key] = state
 
         await for_each(old, handle)
+
+    def _forget_rejection(self, key: tuple[str, str]) -> None:
+        self._retry_at.pop(key, None)
+        self._progress.solved(("rejected", *key))
 
     async def _copy(self, old: OldItem, listed: ConfigItem | None) -> None:
         ours = await self._newest(old) if listed is None else listed.version

@@ -203,7 +203,10 @@ class Switchboard:
             # Each link reads this site too, and reports the error.
             self._failover.on_unreadable()
             return
-        await for_each(self._failover.plan(listed, asyncio.get_running_loop().time()), self._apply)
+        switches = self._failover.plan(listed, asyncio.get_running_loop().time())
+        await for_each(switches, self._apply)
+        for site in self._links.keys() - {each.site for each in switches}:
+            self._links[site].progress.solved("switch")
 
     async def _apply(self, switch: SwitchCopies) -> None:
         link = self._links[switch.site]
@@ -218,9 +221,8 @@ class Switchboard:
             await for_each(switch.copies, apply_one)
         except SsGovernError as error:
             text = f"cannot {verb} the copies of {switch.service}: {error}"
-            link.progress.problem(("switch", switch.service), text)
+            link.progress.problem("switch", text)
         else:
-            link.progress.solved(("switch", switch.service))
             count = counted(len(switch.copies), "instance")
             link.progress.note(f"{switch.service}: {verb}d {count} of {switch.site}")
 
