@@ -234,13 +234,16 @@ def test_shares_hold_for_splits_mirrors_faults_and_entrances(
                      fault: {{share: 25%, answer: {{status: 418, body: "100% tea"}}}}}}]""",
     )
     proxy.load(rules, instances)
-    got = Counter(proxy.call(headers={"host": "shop"}).text for _ in range(600))
+    sent = {"host": "shop", "tx_xid": "17", "tx-xid": "17"}
+    got = Counter(proxy.call(headers=sent).text for _ in range(600))
     for text, share in {"100% tea": 0.25, "c": 0.15, "a": 0.45, "b": 0.15}.items():
         assert abs(got[text] / 600 - share) < 0.1, got
     wait_until(lambda: len(callees[3].seen) > 150)
     assert len(callees[3].seen) < 300
     copy = callees[3].seen[0].headers
     assert (copy["ssg-mirror"], copy["host"], copy["ssg-caller"]) == ("1", "shop", "gateway")
+    assert not [name for name in copy if "xid" in name]
+    assert callees[0].seen[0].headers["tx_xid"] == "17"
 
 
 def test_a_fault_s_delay_holds_the_call(proxy: Proxied, callees: list[HttpCallee]) -> None:

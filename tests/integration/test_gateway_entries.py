@@ -148,6 +148,7 @@ def test_outside_requests_cannot_claim_a_caller_a_consumer_or_a_lane(gateway: Ga
     names = ["ssg-caller", "SSG-Consumer", "ssg_consumer", "ssg-labels", "service-lane"]
     names += ["service_lane", "x-envoy-retry-on", "x-forwarded-for", "x_forwarded_for"]
     names += ["x-forwarded-host", "x-forwarded-proto", "x-real-ip", "forwarded", "x-original-url"]
+    names += ["TX_XID", "tx-xid"]
     baggage = "a=1, ssg.lane = forged,%73sg.lane=forged,b=2"
     seen = gateway.call(
         "/", {**dict.fromkeys(names, "forged"), "baggage": baggage, "a_b": "c"}

@@ -31,6 +31,7 @@ from ssgovern.capabilities.proxy.compiling.model import Resource, digest, durati
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import compile_patterns, split_negated
 from ssgovern.capabilities.rules.sdk.breaking import statuses_of
+from ssgovern.capabilities.rules.sdk.context import XID_HEADERS
 from ssgovern.capabilities.rules.sdk.plans import DEFAULT_CALL, DEFAULT_EJECTION
 
 _R = TypeVar("_R", bound=model.Rule)
@@ -189,7 +190,11 @@ class EnvoyRoutes(RouteList):
             "cluster": self._clusters.name_of(selector, rules.call, rules.breaker),
             "runtime_fraction": {"default_value": share},
             "disable_shadow_host_suffix_append": True,
-            "request_headers_mutations": [{"append": header_option("ssg-mirror", "1")}],
+            "request_headers_mutations": [
+                {"append": header_option("ssg-mirror", "1")},
+                # A copy that joined the transaction would be committed with it.
+                *({"remove": each} for each in XID_HEADERS),
+            ],
         }
         return {"request_mirror_policies": [policy]}
 

@@ -19,6 +19,7 @@ HOST_HEADER = "ssg-to"
 _FORGEABLE = (
     r"(ssg|x[-_]envoy)[-_].*|service[-_]lane|forwarded|x[-_](real[-_]ip|(original|rewrite)[-_]url)"
     r"|x[-_]forwarded[-_](host|port|prefix|uri|method|ssl|scheme)|x(_forwarded.|-forwarded_).*"
+    r"|tx[-_]xid"
 )
 _LOGGED = {
     "time": "%START_TIME%",
