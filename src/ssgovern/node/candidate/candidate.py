@@ -55,11 +55,11 @@ def settings_at_founding(
     has_same_size = isinstance(candidates, list) and len(candidates) == voters
     if saved and (config.cluster.copies or config.cluster.min_in_sync or not has_same_size):
         # The copies of one laptop would weaken three servers, and the reverse would stop writes.
-        skipped = {name: saved.pop(name) for name in ("copies", "min_in_sync") if name in saved}
+        numbers = [name for name in saved if name in ("copies", "min_in_sync")]
         log.warning(
             "the backup's numbers of copies are not used, because this cluster has another size or"
             " sets its own. To use them: ss-govern cluster settings %s",
-            as_flags(skipped),
+            as_flags({name: saved.pop(name) for name in numbers}),
         )
     return replace(settings, **saved)  # type: ignore[arg-type]  # only fields of type int
 
