@@ -30,6 +30,8 @@ from ssgovern.transport.shares import Shares
 log = logging.getLogger("ssgovern.tls")
 
 _RECORD_BYTES = 16384
+_WRITE_BYTES = 4096
+"""The size of the records that we send. OpenSSL's buffer never shrinks after a larger write."""
 _ALERT, _HANDSHAKE = 0x15, 0x16
 """The first byte of a TLS alert record and of a TLS handshake record (RFC 8446, 5.1)."""
 
@@ -70,6 +72,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
     """
 
     __slots__ = (
+        "_at_eof",
         "_cause",
         "_handshake_ms",
         "_has_received",
@@ -130,6 +133,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._raw: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._cause: TlsError | None = None
+        self._at_eof = False
         self._has_received = False
         self._is_paused = False
         """Whether the application has paused reading."""
@@ -251,20 +255,24 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
 
     # --- records ---------------------------------------------------------------------------
 
-    def _deliver(self) -> None:
-        """Decrypt all received data, and pass it to the application in a single call.
+    def decrypt(self, data: bytes) -> bytes:
+        """Decrypt bytes that were read from the socket while reading was paused.
 
-        That way, nothing is left behind if the application pauses reading during the call.
+        An invalid record or the end of the stream takes effect when reading resumes.
         """
-        if self._is_paused or self._stage is not _Stage.OPEN:
-            return
+        if self._stage is not _Stage.OPEN:
+            return b""
+        self._incoming.write(data)
+        return self._read_records()
+
+    def _read_records(self) -> bytes:
         pieces: list[bytes] = []
-        read = self._ssl.read
-        at_eof = False
         try:
-            while piece := read(_RECORD_BYTES):
-                pieces.append(piece)
-            at_eof = True
+            # OpenSSL takes one record for each read. Reading until it raises costs three times
+            # as much for a single small record.
+            while self._incoming.pending and not self._at_eof and self._cause is None:
+                pieces.append(self._ssl.read(_RECORD_BYTES))
+                self._at_eof = not pieces[-1]
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
@@ -272,12 +280,21 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         if self._outgoing.pending:
             # Reading may have produced a TLS response, for example to a key update. Send it.
             self._flush()
-        protocol = self._protocol
-        if pieces and protocol is not None:
-            protocol.data_received(pieces[0] if len(pieces) == 1 else b"".join(pieces))
+        return b"".join(pieces)
+
+    def _deliver(self) -> None:
+        """Decrypt all received data, and pass it to the application in a single call.
+
+        That way, nothing is left behind if the application pauses reading during the call.
+        """
+        if self._is_paused or self._stage is not _Stage.OPEN:
+            return
+        received = self._read_records()
+        if received and self._protocol is not None:
+            self._protocol.data_received(received)
         if self._cause is not None:
             self.abort()
-        elif at_eof and self._stage is _Stage.OPEN:
+        elif self._at_eof and self._stage is _Stage.OPEN:
             self._on_eof()
 
     def _on_eof(self) -> None:
@@ -286,20 +303,9 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         # Half-closed connections are not supported.
         self.close()
 
-    def _encrypt(self, data: bytes) -> None:
-        size = len(data)
-        write = self._ssl.write
-        try:
-            if size <= _RECORD_BYTES:
-                write(data)
-                return
-            view = memoryview(data)
-            done = 0
-            while done < size:
-                done += write(view[done : done + _RECORD_BYTES])
-        except ssl.SSLError as error:
-            self._cause = TlsError(self._explain(error))
-            self.abort()
+    def _encrypt(self, data: memoryview) -> bytes:
+        self._ssl.write(data)
+        return self._outgoing.read()
 
     def _flush(self) -> None:
         assert self._raw is not None, "nothing is encrypted before there is a socket"
@@ -309,9 +315,21 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
     # --- the application's transport -------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if self._stage is _Stage.OPEN and data:
-            self._encrypt(data if type(data) is bytes else bytes(data))
-            self._flush()
+        if self._stage is not _Stage.OPEN or not data:
+            return
+        assert self._raw is not None, "an open stream has a socket"
+        view = memoryview(data)
+        try:
+            if len(view) <= _WRITE_BYTES:
+                records = self._encrypt(view)
+            else:
+                starts = range(0, len(view), _WRITE_BYTES)
+                records = b"".join([self._encrypt(view[at : at + _WRITE_BYTES]) for at in starts])
+        except ssl.SSLError as error:
+            self._cause = TlsError(self._explain(error))
+            self.abort()
+        else:
+            self._raw.write(records)
 
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
         # Join first, to avoid one TLS record per piece.

@@ -9,8 +9,8 @@ One poll of the parked sockets costs as much as handling about twenty heartbeats
 receives fewer heartbeats therefore polls less often. This keeps the cost per heartbeat about the
 same, whether the clients are spread over few nodes or many.
 
-Only sockets without TLS are parked, and only on Linux. To the rest of the node, parking looks like
-a network delay of up to `limits.PARKED_POLL_MS_MAX`.
+Sockets are parked only on Linux. To the rest of the node, parking looks like a network delay of up
+to `limits.PARKED_POLL_MS_MAX`.
 
 Invariant: a socket is read either by its transport or here, so its bytes are handled in order.
 """
@@ -26,6 +26,7 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.compiled import twin
+from ssgovern.transport.tls import TlsStream
 from ssgovern.wire.frames import MessageType
 
 _EVENTS_MAX = 1024
@@ -38,7 +39,6 @@ class Parkable(Protocol):
     """A connection, as parking sees it."""
 
     transport: asyncio.Transport | None
-    descriptor: int | None
     parked_after_reads: int
 
     def handle(self, data: bytes) -> None:
@@ -62,6 +62,17 @@ def is_idle_read(received: bytes) -> bool:
     return False
 
 
+def _receive(descriptor: int, events: int) -> bytes:
+    try:
+        # An error or the end of the stream is left for the transport to read and report.
+        return os.read(descriptor, _READ_BYTES) if events == select.EPOLLIN else b""
+    except OSError:
+        # It is safe to ignore this error, because it cannot be the report of a broken connection,
+        # which the transport must see. The poll found data on the socket, and the kernel delivers
+        # such data before it reports that the connection broke.
+        return b""
+
+
 class Parking:
     """The parked connections of one port. Its epoll and timer exist only while any are parked."""
 
@@ -72,6 +83,9 @@ class Parking:
         self._loop = asyncio.get_running_loop()
         self._parked: dict[int, Parkable] = {}
         """Connections by descriptor."""
+        self._descriptors: dict[Parkable, int] = {}
+        self._has_tls = False
+        """The same for all connections of a port."""
         self._postponed_until_s = 0.0
         self._is_overdue = False
         """Whether the last poll was skipped."""
@@ -99,11 +113,10 @@ class Parking:
         """Park a connection whose transport is reading, if that is possible and saves time."""
         if self._heartbeats_per_s < limits.PARKING_HEARTBEATS_PER_S_MIN:
             return
-        transport, descriptor = connection.transport, connection.descriptor
-        if transport is None or transport.is_closing():
+        transport = connection.transport
+        if transport is None or transport.is_closing() or not hasattr(select, "epoll"):
             return
-        if descriptor is None or not hasattr(select, "epoll"):
-            return
+        descriptor = transport.get_extra_info("socket").fileno()
         try:
             if self._epoll is None:
                 self._epoll = select.epoll()
@@ -116,15 +129,17 @@ class Parking:
             # unparked, so that its transport goes on reading it.
             return
         transport.pause_reading()
+        self._has_tls = isinstance(transport, TlsStream)
         self._parked[descriptor] = connection
+        self._descriptors[connection] = descriptor
 
     def unpark(self, connection: Parkable) -> None:
         """If a connection is parked, let its transport read it again.
 
         Call this before the connection's socket closes.
         """
-        descriptor = connection.descriptor
-        if descriptor is None or self._parked.get(descriptor) is not connection:
+        descriptor = self._descriptors.pop(connection, None)
+        if descriptor is None:
             return
         assert self._epoll is not None, "polling continues while connections are parked"
         del self._parked[descriptor]
@@ -165,7 +180,7 @@ class Parking:
         for _ in range(len(self._parked) // _EVENTS_MAX + 1):
             ready = epoll.poll(0, _EVENTS_MAX)
             try:
-                self._read(ready)
+                (self._read_encrypted if self._has_tls else self._read)(ready)
             except Exception:
                 # The sockets are edge-triggered, so epoll will not report this batch again, and its
                 # remaining data would stay unread. Unpark the connections, so that their transports
@@ -184,15 +199,22 @@ class Parking:
             if connection is None:
                 # An earlier read of this batch has closed the connection.
                 continue
-            try:
-                # An error or the end of the stream is left for the transport to read and report.
-                received = os.read(descriptor, _READ_BYTES) if events == select.EPOLLIN else b""
-            except OSError:
-                # It is safe to ignore this error, because it cannot be the report of a broken
-                # connection, which the transport must see. The poll found data on the socket, and
-                # the kernel delivers such data before it reports that the connection broke.
-                received = b""
+            received = _receive(descriptor, events)
             if not is_idle_read(received):
+                self.unpark(connection)
+            if received:
+                connection.handle(received)
+
+    def _read_encrypted(self, ready: list[tuple[int, int]]) -> None:
+        for descriptor, events in ready:
+            connection = self._parked.get(descriptor)
+            if connection is None:
+                continue
+            stream = connection.transport
+            assert isinstance(stream, TlsStream), "a connection is unparked before it is closed"
+            records = _receive(descriptor, events)
+            received = stream.decrypt(records)
+            if len(records) == _READ_BYTES or not is_idle_read(received):
                 self.unpark(connection)
             if received:
                 connection.handle(received)

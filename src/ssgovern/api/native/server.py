@@ -375,7 +375,7 @@ class NativeServer:
     def count_idle_read(self, connection: NativeConnection) -> None:
         # Never park a connection that has no session yet. It may turn out to come from another
         # node, and is then handed over to the code that accepts links.
-        if connection.session is None or not connection.may_park:
+        if connection.session is None or not connection.may_park or not self._has_real_sockets:
             return
         connection.idle_reads += 1
         if connection.idle_reads >= connection.parked_after_reads:
