@@ -6,6 +6,7 @@ clusters; naming a cluster case implies `--cluster`.
 
 import argparse
 import asyncio
+import contextlib
 import os
 import platform
 import shlex
@@ -19,7 +20,7 @@ from pathlib import Path
 
 import uvloop
 
-from benchmarks import interpreter, plugins, report
+from benchmarks import interpreter, plugins, report, security
 from benchmarks.bench import Bench, Case
 from benchmarks.contender import Contender
 from benchmarks.load import Timing
@@ -68,7 +69,7 @@ def main() -> int:
     bench.directory.mkdir(parents=True)
     try:
         os.sched_setaffinity(0, load_cores)
-        results = uvloop.run(_run(cases, bench))
+        results = uvloop.run(_run(cases, bench, plain=arguments.plain))
     except (KeyboardInterrupt, asyncio.CancelledError):
         say("stopped; the servers are stopped too")
         return 130
@@ -89,15 +90,18 @@ def main() -> int:
     return 0
 
 
-async def _run(cases: Sequence[Case], bench: Bench) -> list[report.Result]:
+async def _run(cases: Sequence[Case], bench: Bench, *, plain: bool) -> list[report.Result]:
     task = asyncio.current_task()
     assert task is not None, "a coroutine run by a loop is in a task"
     # Cancelled rather than killed, so that the servers are stopped and cleaned up.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     results: list[report.Result] = []
     for case in cases:
-        bench.say(case.name)
-        results += await case.run(bench)
+        with contextlib.ExitStack() as stack:
+            if case.is_secured and not plain:
+                stack.enter_context(security.secured(bench.directory / "papers"))
+            bench.say(case.name + (", with TLS and access control" if security.papers() else ""))
+            results += await case.run(bench)
     return results
 
 
@@ -118,6 +122,9 @@ def _arguments() -> argparse.Namespace:
         ),
     )
     parser.add_argument("--cluster", action="store_true", help="run the cluster cases")
+    parser.add_argument(
+        "--plain", action="store_true", help="measure the registry without TLS and access control"
+    )
     parser.add_argument("--quick", action="store_true", help="one short round: a smoke test")
     parser.add_argument(
         "--only",

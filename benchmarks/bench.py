@@ -58,3 +58,5 @@ class Case:
 
     name: str
     run: Callable[[Bench], Awaitable[Sequence[Result]]]
+    is_secured: bool = False
+    """Whether it runs with TLS and access control, unless `--plain` is given."""

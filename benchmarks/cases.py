@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable
 
-from benchmarks import micro
+from benchmarks import micro, security
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import free_port, running
 from benchmarks.cpu import no_full_collections, process_cpu_s, resident_bytes
@@ -216,6 +216,7 @@ async def node(
     port = free_port()
     argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--listen-port", str(port)]
     argv += ["--data-dir", data or str(place.directory / "data"), *arguments]
+    argv += security.node_flags()
     async with running(argv, place) as process:
         server = OurServer(process, port)
         await process.until_serving(server.open, within_s=300.0)
@@ -253,11 +254,14 @@ async def _fill(server: OurServer, count: int) -> None:
 
 
 _VICTIM = """
-import socket, sys, time
-with socket.create_connection((sys.argv[1], int(sys.argv[2]))) as connection:
-    connection.sendall(bytes.fromhex(sys.argv[3]))
-    connection.recv(65536)
-    time.sleep(30)
+import socket, ssl, sys, time
+host, port, requests, ca = sys.argv[1:]
+connection = socket.create_connection((host, int(port)))
+if ca:
+    connection = ssl.create_default_context(cafile=ca).wrap_socket(connection, server_hostname=host)
+connection.sendall(bytes.fromhex(requests))
+connection.recv(65536)
+time.sleep(30)
 """
 
 
@@ -266,6 +270,7 @@ async def crash(bench: Bench) -> list[Result]:
     rounds = 2 if bench.quick else 10
     delays: list[float] = []
     notified = asyncio.Event()
+    ca = str(papers.ca) if (papers := security.papers()) else ""
 
     def on_push(_: Listener) -> None:
         notified.set()
@@ -274,9 +279,9 @@ async def crash(bench: Bench) -> list[Result]:
         watcher = Listener([subscription(1)], on_push)
         await open_one(server.address, watcher)
         for number in range(rounds):
-            requests = hello() + registration(1, f"victim-{number}")
+            requests = hello(security.token()) + registration(1, f"victim-{number}")
             victim = subprocess.Popen(
-                [sys.executable, "-c", _VICTIM, *map(str, server.address), requests.hex()]
+                [sys.executable, "-c", _VICTIM, *map(str, server.address), requests.hex(), ca]
             )
             while (await server.status()).instances != 1:
                 watcher.send(HEARTBEAT)

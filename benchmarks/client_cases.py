@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
+from benchmarks import security
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST
 from benchmarks.cpu import keepalive_probes, process_cpu_s, resident_bytes, scheduled_s
@@ -224,7 +225,9 @@ async def long_list(bench: Bench) -> list[Result]:
     times: dict[int, list[float]] = {short: [], 10 * short: []}
     async with (
         OurNode().start(bench.place(OURS)) as server,
-        connect(f"{HOST}:{server.address[1]}", timeout=_CALL_S_MAX) as registry,
+        connect(
+            f"{HOST}:{server.address[1]}", timeout=_CALL_S_MAX, **security.sdk_options()
+        ) as registry,
     ):
         for count in times:
             await _fill(server.address[1], count)
@@ -246,7 +249,7 @@ async def long_list(bench: Bench) -> list[Result]:
 async def _fill(port: int, count: int) -> None:
     """Register persistent instances from a client that then closes, and frees its copies."""
     metadata = {"protocol": "http", "build": "2f1c9e", "team": "payments", "lane": "stable"}
-    async with connect(f"{HOST}:{port}", timeout=_CALL_S_MAX) as registry:
+    async with connect(f"{HOST}:{port}", timeout=_CALL_S_MAX, **security.sdk_options()) as registry:
         for first in range(0, count, _LIST_BATCH):
             await registry.register_all(
                 (f"list-{count}", Instance(f"i-{n}", HOST, 80, ephemeral=False, metadata=metadata))

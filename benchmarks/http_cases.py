@@ -8,8 +8,10 @@ import asyncio
 import sys
 import time
 from collections.abc import Sequence
+from functools import partial
 from typing import cast
 
+from benchmarks import security
 from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST, free_port, running
 from benchmarks.cpu import process_cpu_s
@@ -37,7 +39,8 @@ class _GetLoop(asyncio.Protocol):
     """A keep-alive connection that sends the next request as soon as it has a response."""
 
     def __init__(self, target: str, spent: list[float]) -> None:
-        self._request = f"GET {target} HTTP/1.1\r\nhost: {HOST}\r\n\r\n".encode()
+        bearer = f"authorization: Bearer {token}\r\n" if (token := security.token()) else ""
+        self._request = f"GET {target} HTTP/1.1\r\nhost: {HOST}\r\n{bearer}\r\n".encode()
         self._spent = spent
         self._rest = b""
         self._sent_at = 0.0
@@ -76,7 +79,7 @@ async def http(bench: Bench) -> list[Result]:
     port, http_port = free_port(), free_port()
     argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--listen-port", str(port)]
     argv += ["--data-dir", str(place.directory / "data"), "--http-port", str(http_port)]
-    async with running(argv, place) as process:
+    async with running([*argv, *security.node_flags()], place) as process:
         server = OurServer(process, port)
         await process.until_serving(server.open)
         owner = Listener([_registrations()], no_push)
@@ -101,12 +104,9 @@ def _registrations() -> bytes:
 
 
 async def _measure(bench: Bench, pid: int, port: int, what: str, target: str) -> Sequence[Result]:
-    loop = asyncio.get_running_loop()
     spent: list[float] = []
-    clients = []
-    for _ in range(_CONNECTIONS):
-        _, protocol = await loop.create_connection(lambda: _GetLoop(target, spent), HOST, port)
-        clients.append(protocol)
+    make = partial(_GetLoop, target, spent)
+    clients = [await security.dial(make, HOST, port) for _ in range(_CONNECTIONS)]
     await asyncio.sleep(bench.timing.warm_up_s)
     for each in clients:
         if each.failed is not None:

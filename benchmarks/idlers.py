@@ -13,6 +13,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import cast
 
+from benchmarks import security
 from benchmarks.contender import HOST, Address
 from benchmarks.load import LoadError
 from benchmarks.nodes import GROUP, NAMESPACE
@@ -75,6 +76,7 @@ class _IdleLink(asyncio.Protocol):
             client_name="idle benchmark client",
             session_id=session_id_of(secret),
             session_secret=secret,
+            token=security.token(),
         )
         answer = await self.request(MessageType.HELLO, hello.SerializeToString())
         self.transport.write(encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b""))
@@ -133,7 +135,7 @@ class _IdleLink(asyncio.Protocol):
 
 async def _dial(address: Address, secret: bytes, *, only_follows: bool) -> _IdleLink:
     link = _IdleLink(only_follows=only_follows)
-    await asyncio.get_running_loop().create_connection(lambda: link, *address)
+    await security.dial(lambda: link, *address)
     await link.greet(secret)
     return link
 

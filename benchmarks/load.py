@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import cast
 
+from benchmarks import security
 from benchmarks.cpu import Observer, Shares, shares
 from benchmarks.fsync import percentile
 
@@ -142,7 +143,7 @@ async def connect(
     """Open one connection and wait until its handshake is over."""
     try:
         async with asyncio.timeout(within_s):
-            _, client = await asyncio.get_running_loop().create_connection(make, host, port)
+            client = await security.dial(make, host, port)
             await client.ready
     except TimeoutError:
         raise LoadError(f"no connection to {host}:{port} within {within_s} s") from None

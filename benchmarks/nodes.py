@@ -14,6 +14,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 
+from benchmarks import security
 from benchmarks.contender import HOST, Address, Place, StartError, dying_with_us, free_port
 from benchmarks.contender import on_cores as running_on
 from ssgovern import connect
@@ -62,7 +63,7 @@ class Node:
         argv += ["--data-dir", str(directory / "data"), "--listen-port", str(self.address[1])]
         with (directory / "server.log").open("ab") as log, running_on(self._place.server_cores):
             self._process = subprocess.Popen(
-                [*argv, *options, *self._options],
+                [*argv, *security.node_flags(clustered=True), *options, *self._options],
                 cwd=directory,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -162,7 +163,9 @@ class Nodes:
 
     async def open(self) -> None:
         """Open the administrative client, which registers nothing."""
-        self._registry = connect(self.seeds, client_name="benchmark", namespace=NAMESPACE)
+        self._registry = connect(
+            self.seeds, client_name="benchmark", namespace=NAMESPACE, **security.sdk_options()
+        )
         await self._registry.open()
 
     async def close(self) -> None:

@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 
+from benchmarks import security
 from benchmarks.contender import HOST, Address, Place, Process, free_port, running
 from benchmarks.load import ClosedLoop, LoadError, Tally, connect
 from ssgovern.cli.bench.load import hello, registrations
@@ -53,7 +54,7 @@ class Registering(ClosedLoop):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         assert self.transport is not None
-        self.transport.write(hello(self.token))
+        self.transport.write(hello(self.token or security.token()))
 
     def issue(self, count: int) -> None:
         assert self.transport is not None
@@ -82,12 +83,12 @@ class Registering(ClosedLoop):
         answers = 0
         while (frame := reader.next_frame()) is not None:
             kind, _, type_, request_id, body = frame
+            if kind == Kind.RESPONSE and type_ == MessageType.HELLO:
+                self.ready.set_result(None)
+                continue
             if kind != Kind.RESPONSE or len(body) > self.answer_bytes_max:
                 self.refuse(f"the node answered {frame!r}")
                 return
-            if type_ == MessageType.HELLO:
-                self.ready.set_result(None)
-                continue
             answers += 1
             if self._sent and (sent := self._sent.pop(request_id, None)) is not None:
                 self.tally.latencies.append(time.perf_counter() - sent)
@@ -118,7 +119,7 @@ class OurNode:
         port = free_port()
         argv = [sys.executable, "-m", "ssgovern.cli.main", "server"]
         argv += ["--data-dir", str(place.directory / "data"), "--listen-port", str(port)]
-        async with running([*argv, *self._flags], place) as process:
+        async with running([*argv, *security.node_flags(), *self._flags], place) as process:
             server = OurServer(process, port, self._token)
             await process.until_serving(server.open)
             yield server
@@ -185,7 +186,7 @@ async def status(address: Address, token: str = "") -> native_pb2.StatusResponse
             super().connection_made(transport)
             assert self.transport is not None
             ask = encode_frame(Kind.REQUEST, MessageType.STATUS, 1, b"")
-            self.transport.write(hello(token) + ask)
+            self.transport.write(hello(token or security.token()) + ask)
 
         def data_received(self, data: bytes) -> None:
             reader.receive_data(data)

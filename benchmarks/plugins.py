@@ -18,7 +18,7 @@ that our contender registers.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from benchmarks import (
     call_cases,
@@ -37,6 +37,7 @@ from benchmarks import (
     protocol_cases,
     rule_cases,
     telemetry_cases,
+    transaction_cases,
     zookeeper_cases,
 )
 from benchmarks.bench import Case
@@ -58,13 +59,14 @@ class Section:
     contenders: Sequence[Contender]
 
 
+def _secured(*plain: Case) -> list[Case]:
+    return [replace(case, is_secured=True) for case in plain]
+
+
 NODE = Section(
     "one node",
     [
-        *compare.CASES,
-        *cases.CASES,
-        *client_cases.NODE_CASES,
-        *http_cases.CASES,
+        *_secured(*compare.CASES, *cases.CASES, *client_cases.NODE_CASES, *http_cases.CASES),
         *config_cases.CASES,
         *rule_cases.CASES,
         *gateway_cases.CASES,
@@ -76,12 +78,13 @@ NODE = Section(
         *call_cases.CASES,
         *telemetry_cases.CASES,
         *log_cases.CASES,
+        *transaction_cases.CASES,
     ],
     [OurNode(), Etcd(), ZooKeeper()],
 )
 CLUSTER = Section(
     "a cluster",
-    [*cluster_cases.CASES, *cluster_growth.CASES, *client_cases.CLUSTER_CASES],
+    _secured(*cluster_cases.CASES, *cluster_growth.CASES, *client_cases.CLUSTER_CASES),
     [OurCluster(), Etcd(NODES), ZooKeeper(NODES)],
 )
 VALUE: bytes = sample_instance("10.1.2.3-00000001").SerializeToString()

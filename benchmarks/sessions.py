@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from typing import cast
 
+from benchmarks import security
 from benchmarks.load import LoadError
 from benchmarks.ours import service_key
 from ssgovern.cli.bench.load import hello, sample_instance
@@ -54,7 +55,7 @@ class Listener(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        self.transport.write(hello() + b"".join(self._requests))
+        self.transport.write(hello(security.token()) + b"".join(self._requests))
 
     def data_received(self, data: bytes) -> None:
         self._reader.receive_data(data)
@@ -110,7 +111,7 @@ def subscription(service: int) -> bytes:
 
 async def open_one(address: tuple[str, int], listener: Listener) -> None:
     """Connect a listener and wait for its first answer."""
-    await asyncio.get_running_loop().create_connection(lambda: listener, *address)
+    await security.dial(lambda: listener, *address)
     await listener.ready
 
 

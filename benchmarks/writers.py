@@ -11,6 +11,7 @@ import time
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass, field
 
+from benchmarks import security
 from benchmarks.fsync import percentile
 from benchmarks.nodes import GROUP, NAMESPACE, Names, Nodes
 from ssgovern import connect
@@ -161,7 +162,12 @@ async def writing(nodes: Nodes, *, per_node: int) -> AsyncIterator[Writers]:
     async with contextlib.AsyncExitStack() as stack:
         clients = [
             await stack.enter_async_context(
-                connect(nodes.seeds, namespace=NAMESPACE, client_name=f"writer-{n}")
+                connect(
+                    nodes.seeds,
+                    namespace=NAMESPACE,
+                    client_name=f"writer-{n}",
+                    **security.sdk_options(),
+                )
             )
             for n in range(CLIENTS)
         ]

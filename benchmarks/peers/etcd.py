@@ -10,6 +10,7 @@ import shutil
 import subprocess
 from collections.abc import AsyncIterator, Mapping, Sequence
 
+from benchmarks import security
 from benchmarks.contender import HOST, Address, Place, Process, free_port, running
 from benchmarks.load import ClosedLoop, LoadError, Tally, connect
 from benchmarks.payload import NUMBER_DIGITS, field_bytes, key_prefix, varint
@@ -48,7 +49,7 @@ class Etcd:
     @contextlib.asynccontextmanager
     async def start(self, place: Place) -> AsyncIterator["EtcdServer"]:
         ports = [free_port() for _ in self._members]
-        peers = {n: f"http://{HOST}:{free_port()}" for n in self._members}
+        peers = {n: _url(free_port()) for n in self._members}
         async with contextlib.AsyncExitStack() as stack:
             processes = [
                 await stack.enter_async_context(
@@ -62,8 +63,16 @@ class Etcd:
             yield server
 
 
+def _url(port: int) -> str:
+    return f"{'https' if security.papers() else 'http'}://{HOST}:{port}"
+
+
 def _argv(place: Place, number: int, port: int, peers: Mapping[int, str]) -> list[str]:
-    client = f"http://{HOST}:{port}"
+    client, tls = _url(port), []
+    if papers := security.papers():
+        tls = [f"--peer-trusted-ca-file={papers.ca}"]
+        for port_kind in ("", "peer-"):
+            tls += [f"--{port_kind}cert-file={papers.cert}", f"--{port_kind}key-file={papers.key}"]
     return [
         "etcd",
         *("--name", f"bench-{number}"),
@@ -75,6 +84,7 @@ def _argv(place: Place, number: int, port: int, peers: Mapping[int, str]) -> lis
         *("--initial-cluster", ",".join(f"bench-{n}={url}" for n, url in peers.items())),
         *("--logger", "zap"),
         *("--log-level", "error"),
+        *tls,
     ]
 
 

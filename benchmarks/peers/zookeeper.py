@@ -12,6 +12,7 @@ import subprocess
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
+from benchmarks import security
 from benchmarks.contender import HOST, Address, Place, Process, free_port, running
 from benchmarks.load import ClosedLoop, LoadError, Tally
 from benchmarks.payload import NUMBER_DIGITS, PARENT, key_prefix
@@ -19,6 +20,7 @@ from benchmarks.peers.jute import NODE_EXISTS, Caller, CreateClient
 
 _JAR = Path("/usr/share/java/zookeeper.jar")
 _LOGGING = ("slf4j-log4j12.jar", "log4j-1.2.jar")
+_TLS_JARS = ("netty-codec.jar",)
 _HEAP = "4g"
 _HEAP_OF_MEMBER = "2g"
 _CALL_S_MAX = 20.0
@@ -28,14 +30,22 @@ _FOLLOWER_S_MAX = 10.0
 _CONFIG = """\
 tickTime=2000
 dataDir={data}
-clientPort={port}
-clientPortAddress={host}
+{client}Port={port}
+{client}PortAddress={host}
 maxClientCnxns=0
 forceSync=yes
 admin.enableServer=false
 4lw.commands.whitelist=
 globalOutstandingLimit={outstanding}
 """
+_TLS = """\
+serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory
+ssl.clientAuth=none
+sslQuorum=true
+""" + "".join(
+    f"{port}.keyStore.location=node.pem\n{port}.trustStore.location=ca.pem\n"
+    for port in ("ssl", "ssl.quorum")
+)
 _ENSEMBLE = """\
 initLimit=10
 syncLimit=5
@@ -120,9 +130,11 @@ class ZooKeeper:
                 f"server.{n}={HOST}:{free_port()}:{free_port()}\n" for n in self._members
             )
         files: dict[int, dict[str, str]] = {}
+        papers = security.papers()
         for n, port in zip(self._members, ports, strict=True):
             config = _CONFIG.format(
                 data=place.member(n).directory / "data",
+                client="secureClient" if papers else "client",
                 port=port,
                 host=HOST,
                 outstanding=_OUTSTANDING_MAX,
@@ -132,10 +144,14 @@ class ZooKeeper:
                 "log4j.properties": _LOG_CONFIG,
                 "data/myid": str(n),
             }
+            if papers:
+                files[n]["zoo.cfg"] += _TLS
+                files[n]["node.pem"] = papers.key.read_text() + papers.cert.read_text()
+                files[n]["ca.pem"] = papers.ca.read_text()
         return files
 
     def _jars(self) -> list[Path]:
-        return [_JAR, *(_JAR.with_name(name) for name in _LOGGING)]
+        return [_JAR, *(_JAR.with_name(name) for name in (*_LOGGING, *_TLS_JARS))]
 
 
 class ZooKeeperServer:
@@ -189,7 +205,8 @@ async def _held(address: Address, services: Sequence[int]) -> int:
 async def _caller(address: Address, *, within_s: float = _CALL_S_MAX) -> AsyncIterator[Caller]:
     try:
         async with asyncio.timeout(within_s):
-            caller = Caller(*await asyncio.open_connection(*address))
+            tls = papers.context if (papers := security.papers()) else None
+            caller = Caller(*await asyncio.open_connection(*address, ssl=tls))
             try:
                 await caller.open()
                 yield caller
