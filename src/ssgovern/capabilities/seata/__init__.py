@@ -1,0 +1,29 @@
+"""Serves unmodified Seata clients from the transaction coordinator."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.seata.discovery
+    import ssgovern.capabilities.seata.port
+    import ssgovern.capabilities.seata.settings
+
+    here = ssgovern.capabilities.seata
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.discovery.SeataCluster, here.settings.SeataSettings]:
+    return Capability(
+        "seata",
+        service=lambda: here.discovery.SeataCluster,
+        settings=lambda: here.settings.SeataSettings,
+        run=lambda: here.port.run,
+        derived_items=lambda: here.discovery.GroupMappings,
+    )
+
+
+CAPABILITY = _describe()
