@@ -116,15 +116,17 @@ class ProtocolContext:
         port: int,
         connection: Callable[[TcpPort], TcpConnection],
         own_tls: TlsListener | None = None,
+        *,
+        plain: bool = False,
     ) -> AsyncIterator[TcpPort]:
         """Accept connections during the block. Raises ConfigError if the address cannot be bound.
 
         The port has TLS if the node has. `own_tls` replaces the node's listener, for example to
-        offer ALPN.
+        offer ALPN. `plain` turns TLS off, for clients that cannot use it.
         """
         served = TcpPort(self.name, self.connections_max, self.descriptors, self.count)
         accept: Callable[[], asyncio.Protocol] = partial(connection, served)
-        if self.tls is not None:
+        if self.tls is not None and not plain:
             accept = (own_tls or self.tls.listener).accepting(accept, b"")
         with self.binding(host, port):
             listening = await listen(accept, host, port, backlog=4096)
