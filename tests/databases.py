@@ -72,21 +72,20 @@ def postgresql(*, durable: bool = False) -> Iterator[Database]:
     """Run PostgreSQL, with prepared transactions enabled; yield its database `postgres`."""
     initdb = _program("initdb", "postgresql", *sorted(Path("/usr/lib/postgresql").glob("*/bin")))
     server = Database("postgresql", free_port(), "postgres", "postgres")
-    with _directory() as (home, account):
+    with _directory() as (home, owner):
         options = "--auth=trust --username=postgres --encoding=UTF8 --locale=C --no-sync"
         subprocess.run(
-            [initdb, *options.split(), home / "data"],
+            [*owner, initdb, *options.split(), home / "data"],
             check=True,
             stdout=subprocess.DEVNULL,
             cwd=home,
-            **account,
         )
         command = [
             *(initdb.with_name("postgres"), "-D", home / "data", "-k", home),
             *("-h", server.host, "-p", str(server.port), "--max_prepared_transactions=100"),
             f"--fsync={'on' if durable else 'off'}",
         ]
-        with _serving(server, command, home, account, signal.SIGQUIT):
+        with _serving(server, [*owner, *command], home, signal.SIGQUIT):
             yield server
 
 
@@ -95,7 +94,7 @@ def mariadb(*, durable: bool = False) -> Iterator[Database]:
     """Run MariaDB, which accepts any user and password; yield its database `test`."""
     mariadbd = _program("mariadbd", "mariadb-server-core", Path("/usr/sbin"))
     server = Database("mysql", free_port(), "root", "")
-    with _directory() as (home, account):
+    with _directory() as (home, owner):
         command = [
             *(mariadbd, "--no-defaults", f"--datadir={home}", f"--socket={home}/socket"),
             *(f"--bind-address={server.host}", f"--port={server.port}", "--skip-grant-tables"),
@@ -104,7 +103,7 @@ def mariadb(*, durable: bool = False) -> Iterator[Database]:
             "--character-set-server=utf8mb4",
             *(() if durable else ("--innodb-flush-log-at-trx-commit=0", "--debug-no-sync")),
         ]
-        with _serving(server, command, home, account, signal.SIGKILL):
+        with _serving(server, [*owner, *command], home, signal.SIGKILL):
             yield server.create("test")
 
 
@@ -118,30 +117,34 @@ def _program(name: str, package: str, *folders: Path) -> Path:
 
 
 @contextmanager
-def _directory() -> Iterator[tuple[Path, dict[str, Any]]]:
-    """Yield a directory, and the arguments of `Popen` that select its owner.
+def _directory() -> Iterator[tuple[Path, list[str]]]:
+    """Yield a directory, and a command prefix that runs a program as its owner.
 
     Both servers refuse to run as root, and another user cannot enter pytest's directories.
     """
     with tempfile.TemporaryDirectory(prefix="ssg-database-") as home:
-        account: dict[str, Any] = {}
+        owner: list[str] = []
         if os.geteuid() == 0:
-            nobody = pwd.getpwnam("nobody")
-            os.chown(home, nobody.pw_uid, nobody.pw_gid)
-            account = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-        yield Path(home), account
+            uid, gid = pwd.getpwnam("nobody")[2:4]
+            if Path("/proc/self/uid_map").read_text().split()[2] == "1":
+                # The namespace of `make compat` has only one user, so that one gets another id.
+                owner = ["unshare", f"--map-user={uid}", f"--map-group={gid}"]
+            else:
+                os.chown(home, uid, gid)
+                owner = ["setpriv", f"--reuid={uid}", f"--regid={gid}", "--clear-groups"]
+        yield Path(home), owner
 
 
 @contextmanager
 def _serving(
-    server: Database, command: list[Any], home: Path, account: dict[str, Any], stop: signal.Signals
+    server: Database, command: list[Any], home: Path, stop: signal.Signals
 ) -> Iterator[None]:
     import psycopg
     import pymysql
 
     log = home / "server.log"
     with log.open("wb") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output, cwd=home, **account)
+        process = subprocess.Popen(command, stdout=output, stderr=output, cwd=home)
 
     def answers() -> bool:
         assert process.poll() is None, f"the server ended: {log.read_text()}"
