@@ -258,7 +258,7 @@ class SeataConnection(TcpConnection):
     ) -> SeataClient:
         server = self._server
         peer, own = (
-            instance_id(*(transport.get_extra_info(name) or ("0.0.0.0", 0))[:2])  # noqa: S104
+            instance_id(*(transport.get_extra_info(name) or ("0.0.0.0", 0))[:2])
             for name in ("peername", "sockname")
         )
         # Branches without an application are the SDK's.
