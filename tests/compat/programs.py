@@ -88,7 +88,10 @@ class Program:
 
     def interrupt(self) -> None:
         """Press Ctrl-C."""
-        os.killpg(self._process.pid, signal.SIGINT)
+        self.send(signal.SIGINT)
+
+    def send(self, number: signal.Signals) -> None:
+        os.killpg(self._process.pid, number)
 
     def kill(self) -> None:
         with suppress(ProcessLookupError):

@@ -1,0 +1,251 @@
+"""Seata's clients on the Seata port: scenes of each mode, and two banks whose processes fail."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import pytest
+from clusters import Cluster, is_whole, until_status
+from databases import Database, mariadb, postgresql
+from install_seata import BUILT
+from pages import INSTALLED
+from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
+from waiting import wait_until
+
+from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.ids import shard_of_domain
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+pytestmark = pytest.mark.skipif(
+    not (ISOLATED and (BUILT / "bank/target").exists()),
+    reason="needs Java and a network namespace",
+)
+PORTS = {1: 8091, 2: 8092, 3: 8093}
+REGISTRIES = ("--nacos-port", "8848", "--eureka-port", "8761", "--consul-port", "8500")
+JAVA = (
+    "exec java -Xmx200m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none "
+    "-Dfile.encoding=UTF-8 --add-opens java.base/java.lang=ALL-UNNAMED"
+)
+ACCOUNTS, BALANCE = 20, 1_000
+SCENES = {
+    "commit returned [try, confirm 茶]": 90,
+    "rollback threw [try, cancel 茶]": 100,
+    "time-out threw []": 100,
+    "late-join threw []": 100,
+    "undone-by-another threw []": 100,
+    "locked returned [LockWaitTimeoutException, LockWaitTimeoutException]": 90,
+    "dirty threw []": 80,
+    "xa-commit returned []": 90,
+    "xa-rollback threw []": 100,
+    "xa-failed threw []": 100,
+}
+"""What each scene prints, and the balance that it leaves of 100."""
+
+
+@dataclass
+class Site:
+    """Three nodes, two database servers, and Java programs."""
+
+    cluster: Cluster
+    servers: dict[str, Database]
+    home: Path
+    programs: list[Program]
+
+    def start(self, build: str, name: str, arguments: str) -> Program:
+        log = INSTALLED / "logs" / "seata" / f"{len(self.programs)}-{name}.log"
+        log.parent.mkdir(parents=True, exist_ok=True)
+        paths = (
+            f"-Duser.home={self.home} -cp '{self.home / name}:target/classes:target/dependency/*'"
+        )
+        command = f"{JAVA} {paths} {arguments}"
+        self.programs.append(Program(command, BUILT / build, {"PATH": os.environ["PATH"]}, log))
+        return self.programs[-1]
+
+    def database(self, kind: str, name: str) -> Database:
+        database = self.servers[kind].create(name)
+        blob = "bytea" if kind == "postgresql" else "longblob"
+        database.run(
+            "create table account (id int primary key, balance int)",
+            "create table ledger (id varchar(40) primary key, amount int)",
+            "create table undo_log (id serial primary key, branch_id bigint, xid varchar(128),"
+            f" context varchar(128), rollback_info {blob}, log_status int,"
+            " log_created timestamp(6), log_modified timestamp(6), unique (xid, branch_id))",
+        )
+        return database
+
+    def unfinished(self) -> list[pb.Seen]:
+        async def listed() -> list[pb.Seen]:
+            async with self.cluster.connect(namespace="default") as registry:
+                listings = await Coordinator(registry.capability("transactions")).listings("list")
+                return [each for listing in listings for each in listing.transactions]
+
+        return asyncio.run(listed())
+
+    def until_whole(self) -> int:
+        """Wait for all nodes; return the primary of the transactions."""
+
+        async def primary() -> int:
+            async with self.cluster.connect() as registry:
+                await until_status(registry, is_whole(3), START_S_MAX)
+                shards = (await registry.cluster_status(shards=True)).shards
+                return shards[shard_of_domain("default", "")].primary
+
+        found = asyncio.run(primary())
+        wait_until(lambda: all(map(is_listening, PORTS.values())), seconds=START_S_MAX)
+        return found
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    home = tmp_path_factory.mktemp("seata")
+    cluster = Cluster(home, 3)
+    for number, node in cluster.nodes.items():
+        node.arguments += ("--seata-port", str(PORTS[number]))
+    cluster.nodes[3].arguments += REGISTRIES
+    cluster.start()
+    programs: list[Program] = []
+    try:
+        with postgresql() as first, mariadb() as second:
+            site = Site(cluster, {"postgresql": first, "mysql": second}, home, programs)
+            site.until_whole()
+            yield site
+    finally:
+        for program in programs:
+            program.kill()
+        cluster.kill()
+
+
+def jdbc(database: Database) -> str:
+    options = "&sslMode=DISABLED" * (database.kind == "mysql")
+    place = f"{database.host}:{database.port}/{database.name}"
+    return f"'jdbc:{database.kind}://{place}?user={database.user}{options}'"
+
+
+@pytest.mark.parametrize(
+    ("build", "kind", "registry"),
+    [("oldest", "postgresql", "file"), ("newest", "mysql", "consul")],
+)
+def test_at_tcc_and_xa_commit_and_roll_back(
+    site: Site, build: str, kind: str, registry: str
+) -> None:
+    """The caller of a lost commit gets an exception, and only a dirty row stays locked."""
+    at, xa = site.database(kind, f"{build}_at"), site.database(kind, f"{build}_xa")
+    (site.home / build).mkdir()
+    (site.home / build / "registry.conf").write_text(
+        f'registry {{ type = "{registry}", consul.serverAddr = "127.0.0.1:8500" }}\n'
+        'config { type = "file", file.name = "file.conf" }\n'
+    )
+    addresses = ";".join(f"127.0.0.1:{port}" for port in PORTS.values() if registry == "file")
+    (site.home / build / "file.conf").write_text(
+        f'service {{ vgroupMapping.any_group = "default", default.grouplist = "{addresses}" }}\n'
+    )
+    program = site.start(build, build, f"Scenes {jdbc(at)} {jdbc(xa)}")
+    until_all({build: partial(program.last, "done")}, "yes", START_S_MAX)
+    assert program.printed("scene") == list(SCENES)
+
+    def left() -> list[tuple[str, int]]:
+        return [(pb.State.Name(each.status.state), each.branches) for each in site.unfinished()]
+
+    until_all({"unfinished": left}, [("UNDOING", 1)])
+    balances = "select balance from account order by id"
+    assert [each for (each,) in at.run(balances) + xa.run(balances)] == list(SCENES.values())
+    (dirty,) = site.unfinished()
+    # 1.4.2 asks for retries for ever, so its transaction is stuck only after five minutes.
+    assert dirty.status.stuck == (build == "newest")
+
+    async def settle() -> None:
+        async with site.cluster.connect(namespace="default") as sdk:
+            coordinator = Coordinator(sdk.capability("transactions"))
+            await coordinator.intervene(dirty.status.id, pb.InterveneRequest.SETTLE)
+
+    asyncio.run(settle())
+    program.kill()
+
+
+class Banks:
+    """East has PostgreSQL and uses Eureka; west has MariaDB, and uses Nacos for settings too."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self.databases = {
+            name: site.database(kind, name)
+            for name, kind in (("east", "postgresql"), ("west", "mysql"))
+        }
+        self.running: dict[str, Program] = {}
+        self._started: list[Program] = []
+        accounts = ",".join(f"({number}, {BALANCE})" for number in range(ACCOUNTS))
+        for name, database in self.databases.items():
+            database.run(f"insert into account values {accounts}")
+            self.start(name)
+
+    def start(self, name: str) -> None:
+        options = f"--spring.profiles.active={name} --spring.datasource.url="
+        arguments = f"probe.Bank {options}{jdbc(self.databases[name])}"
+        self.running[name] = self._site.start("bank", name, arguments)
+        self._started.append(self.running[name])
+
+    def committed(self) -> set[str]:
+        return {transfer for each in self._started for transfer in each.printed("committed")}
+
+    def until_more(self, transfers: int = 30) -> None:
+        """Wait until each bank has committed more transfers."""
+
+        def has_more(program: Program, before: int) -> bool:
+            return bool(program.last("committed")) and len(program.printed("committed")) > before
+
+        views: dict[str, Callable[[], object]] = {
+            name: partial(has_more, each, len(each.printed("committed")) + transfers)
+            for name, each in self.running.items()
+        }
+        until_all(views, True, START_S_MAX)
+
+
+def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
+    site: Site, measured: list[str]
+) -> None:
+    """Every transfer is in both ledgers or in none, and in both if its caller saw a success."""
+    banks = Banks(site)
+    banks.until_more()
+
+    primary = site.cluster.nodes[site.until_whole()]
+    primary.kill()
+    banks.until_more()
+    primary.start()
+
+    banks.running["west"].kill()
+    banks.start("west")
+    banks.until_more()
+
+    primary = site.cluster.nodes[site.until_whole()]
+    primary.send(signal.SIGSTOP)
+    banks.until_more(3)
+    primary.send(signal.SIGCONT)
+
+    failed = len(banks.running["west"].printed("failed"))
+    banks.running["east"].send(signal.SIGSTOP)
+    wait_until(
+        lambda: any(
+            "timed out" in each for each in banks.running["west"].printed("failed")[failed:]
+        ),
+        seconds=START_S_MAX,
+    )
+    banks.running["east"].send(signal.SIGCONT)
+    banks.until_more(100)
+
+    (site.home / "stop").touch()
+    stopped = {name: partial(each.printed, "stopped") for name, each in banks.running.items()}
+    until_all(stopped, ["yes", "yes"])
+    until_all({"unfinished": site.unfinished}, [], START_S_MAX)
+    east, west = (dict(each.run("select * from ledger")) for each in banks.databases.values())
+    assert east == {transfer: -amount for transfer, amount in west.items()}
+    assert banks.committed() <= east.keys()
+    for database, ledger in zip(banks.databases.values(), (east, west), strict=True):
+        total = ACCOUNTS * BALANCE + sum(ledger.values())
+        assert database.run("select sum(balance) from account") == [(total,)]
+    measured.append(f"Seata: {len(east)} transfers between two banks add up")
