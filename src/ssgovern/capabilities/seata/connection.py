@@ -144,12 +144,12 @@ class SeataConnection(TcpConnection):
         if len(self._orders) >= limits.ORDERS_PER_CONNECTION_MAX:
             return wire.Answer(0, f"{self.address} has too many unanswered orders")
         number = self._last_order = self._last_order % (2**31 - 1) + 1
-        answer = self._orders[number] = self._loop.create_future()
+        self._orders[number] = self._loop.create_future()
         late = wire.Answer(0, f"no answer from {self.address} in {limits.ANSWER_S:g} s")
         timer = self._loop.call_later(limits.ANSWER_S, self._on_answer, number, late)
         self.send(wire.frame(FrameKind.REQUEST, number, body))
         try:
-            return await answer
+            return await self._orders[number]
         finally:
             timer.cancel()
             del self._orders[number]

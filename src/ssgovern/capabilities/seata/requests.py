@@ -77,7 +77,12 @@ class ClientRequests:
                 return await self._check_locks(fields[0], fields[2], fields[3])
             case Type.REPORT:
                 return await self._report(fields[0], fields[1], fields[2], fields[4])
-        self._check_initiator()
+            case _:
+                self._check_initiator()
+                return await self._answer_initiator(request)
+
+    async def _answer_initiator(self, request: wire.Request) -> bytes:
+        fields = request.fields
         match request.type:
             case Type.BEGIN:
                 return await self._begin(*fields)
@@ -217,4 +222,5 @@ def _status_of(status: pb.Status) -> Status:
             return Status.TIMED_OUT_UNDOING if has_timed_out else Status.UNDOING
         case pb.UNDONE:
             return Status.TIMED_OUT_UNDONE if has_timed_out else Status.UNDONE
-    return Status.FORGOTTEN
+        case _:
+            return Status.FORGOTTEN
