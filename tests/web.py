@@ -22,6 +22,7 @@ from ssgovern.capabilities.configuration.native import add_changes, published, s
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.validation import validate
+from ssgovern.capabilities.proxy.polling.service import PollingService
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.client.capability import CapabilityClient
@@ -293,6 +294,9 @@ class FarNodes:
             return answer(answer_json=b'{"changes": []}')
         return await self.call(type_, request, answer, repeatable=True)
 
+    def separate(self, namespace: str, client_name: str) -> FarClient:
+        return FarClient(self, namespace)
+
     async def events_of(self, namespace: str, only: object, timeout_ms: int) -> EventPage:
         return self.events
 
@@ -458,6 +462,9 @@ class Site:
         self.telemetry = NearCollector(self.rig.registry)
         self.telemetry.runtime = self.runtime
         self.telemetry.access = Access(self.runtime.wall_ms, required=False)
+        self.polling = PollingService(self.rig.registry)
+        # No stand-in runs, so a poll finds no change.
+        self.polling.start = lambda work: work.close()
         self.rollouts = RolloutService(self.rig.registry)
         audit = Audit(self.runtime.wall_ms)
         self.rollouts.attach(self.cluster_client, self.services, self.runtime, audit)
@@ -506,6 +513,7 @@ class Site:
             "config": self.rig.configuration,
             "telemetry": self.telemetry,
             "rollouts": self.rollouts,
+            "proxy": self.polling,
         }
 
     def not_ready(self) -> str:

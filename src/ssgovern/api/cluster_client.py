@@ -37,10 +37,10 @@ class ClusterClient:
     """A node's client of its own cluster. Used from the node's loop only.
 
     `connect` returns a new, unopened client. It raises UnavailableError if the node is not
-    listening yet.
+    listening yet. For `separate`, it must accept `namespace` and `client_name`.
     """
 
-    def __init__(self, connect: Callable[[], Registry]) -> None:
+    def __init__(self, connect: Callable[..., Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
         self._followers: dict[type[DocumentView], Registry] = {}
@@ -73,6 +73,11 @@ class ClusterClient:
         if reach is None and namespace in ("", registry.namespace):
             return registry
         return registry._scoped(namespace or registry.namespace, reach)
+
+    def separate(self, namespace: str, client_name: str) -> Registry:
+        """Return a new client with a session of its own, which the caller opens and closes."""
+        self._check_open()
+        return self._connect(namespace=namespace, client_name=client_name)
 
     async def events_of(self, namespace: str, only: EventFilter, timeout_ms: int) -> EventPage:
         """Return the newest events of a namespace that pass a filter, as many as a page holds."""

@@ -34,6 +34,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import (
+    DEFAULT_NAMESPACE,
     SHARDS,
     NodeId,
 )
@@ -294,7 +295,9 @@ class Node:
             self.tls = NodeTls(self._config.tls, self._runtime.wall_ms)
             self.tls.start()
 
-    def _own_client(self) -> Registry:
+    def _own_client(
+        self, namespace: str = DEFAULT_NAMESPACE, client_name: str = NODE_CLIENT_NAME
+    ) -> Registry:
         """Return a cluster client that uses this node as its seed. Raises UnavailableError."""
         if not self.listening:
             raise UnavailableError("this node is starting")
@@ -305,7 +308,8 @@ class Node:
         assert nodes is not None, "`open_access` gives them to every node"
         return connect(
             str(Address(host, port)),
-            client_name=NODE_CLIENT_NAME,
+            namespace=namespace,
+            client_name=client_name,
             runtime=self._runtime,
             tls=self.tls or False,
             token=ChallengeResponder(nodes.answer, nodes.older),

@@ -20,6 +20,7 @@ SERVICE = f"{PREFIX}/namespaces/{{namespace}}/services/{{group}}/{{service}}"
 INSTANCES = f"{SERVICE}/instances"
 RENEWAL, RENEWALS = f"{INSTANCES}/{{id}}/lease", f"{PREFIX}/leases/renew"
 REPORT = f"{INSTANCES}/{{id}}/checks/{{check}}"
+FOLLOWING = f"{PREFIX}/namespaces/{{namespace}}/following/{{group}}"
 
 _STARTING_OR_STOPPING = (ErrorCode.UNAVAILABLE, ErrorCode.SHUTTING_DOWN)
 FORWARDED = (

@@ -9,15 +9,20 @@ from ssgovern.capability import Capability, LazyModule
 if TYPE_CHECKING:
     import ssgovern.capabilities.proxy.commands.gateway
     import ssgovern.capabilities.proxy.commands.proxy
+    import ssgovern.capabilities.proxy.polling.operations
+    import ssgovern.capabilities.proxy.polling.service
 
     here = ssgovern.capabilities.proxy
 else:
     here = LazyModule(__name__)
 
 
-def _describe() -> Capability[None, None]:
+def _describe() -> Capability[here.polling.service.PollingService, None]:
     return Capability(
         "proxy",
+        service=lambda: here.polling.service.PollingService,
+        run=lambda: here.polling.service.run,
+        http=lambda: here.polling.operations.OPERATIONS,
         commands={
             "gateway": (
                 lambda: here.commands.gateway.gateway,

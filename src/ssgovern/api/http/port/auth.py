@@ -25,7 +25,7 @@ from starlette.types import Receive, Scope
 from ssgovern import limits
 from ssgovern.api.http.console.calls import REVIEWS
 from ssgovern.api.http.console.error_texts import fault
-from ssgovern.api.http.operation import RENEWAL, RENEWALS, REPORT, Operation
+from ssgovern.api.http.operation import FOLLOWING, PREFIX, RENEWAL, RENEWALS, REPORT, Operation
 from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.problems import STATUSES
 from ssgovern.api.http.request import WHO, ApiRequest, cookie_in, headers_of
@@ -209,7 +209,7 @@ class Gate:
         error: SsGovernError | None,
         changes: Sequence[Changed] = (),
     ) -> None:
-        """Audit a write or a denied request. Successful lease renewals are not audited."""
+        """Audit a write or a denied request. Successful renewals and polls are not audited."""
         method = scope["method"]
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
         # Skip log-ins here: `_note_log_in` audits them, because it knows the user name.
@@ -407,7 +407,8 @@ def _is_renewal(path: str) -> bool:
     # would look like a renewal.
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
     is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
-    return is_of_one or is_report or path == RENEWALS
+    is_poll = path.count("/") == FOLLOWING.count("/") and path.split("/")[-2] == "following"
+    return is_of_one or is_report or (is_poll and path.startswith(PREFIX)) or path == RENEWALS
 
 
 def _origin(scope: Scope) -> str:

@@ -101,6 +101,17 @@ class HostNames:
             _set(name, "")
 
 
+class UnresolvedNames:
+    """Stands for `HostNames` where the caller looks names up by itself."""
+
+    def follow(self, on_change: Callable[[], object], instances: Iterable[Instance]) -> None:
+        """Do nothing: no address can change."""
+
+    def resolved(self, instances: Iterable[Instance]) -> list[Instance]:
+        """Return the instances as they are."""
+        return [*instances]
+
+
 def _set(name: _Name, address: str) -> None:
     name.address = address
     for on_change in name.users:

@@ -13,7 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.proxy.agent.hosts import HostNames
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+from ssgovern.capabilities.proxy.agent.hosts import HostNames, UnresolvedNames
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.sdk.follower import RESUBSCRIBE_S
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
@@ -42,8 +43,10 @@ class AgentContext:
     """The proxy's own service. Called services are in its namespace and group."""
     labels: Mapping[str, str]
     features: Sequence[str]
-    hosts: HostNames
+    hosts: HostNames | UnresolvedNames
     announce: Callable[[str], object]
+    audience: AudienceIdentity | None = None
+    """The program that trials select on, if it is not this process."""
 
 
 class ServiceState(NamedTuple):
@@ -78,6 +81,7 @@ class ServiceSource:
             self._on_rules,
             labels=context.labels,
             features=context.features,
+            audience=context.audience,
         )
         self._is_known = False
         self._fault = ""

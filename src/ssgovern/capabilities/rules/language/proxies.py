@@ -1,5 +1,7 @@
 """Names for what a proxy cannot obey. docs/rules-envoy.md has the same table.
 
+Programs that follow by long poll, such as the Spring starter, have gaps too (docs/spring.md).
+
 A proxy reports the features of `features.py`, and `no-NAME` for each of its gaps. The names are
 negative because older SDKs, which obey all of this, would not report new positive ones.
 """
@@ -179,6 +181,37 @@ _GRPC = (
     ),
 )
 GAPS: dict[ProxyKind, tuple[ProxyGap, ...]] = {"gateway": _ENVOY, "sidecar": _ENVOY, "grpc": _GRPC}
+POLLER_GAPS = (
+    ProxyGap("limits", LimitRule, lambda _: True, "that takes Sentinel"),
+    ProxyGap("breakers", BreakerRule, lambda _: True, "that takes Sentinel"),
+    ProxyGap("switch-fallback", SwitchRule, lambda r: r.fallback, "it gives the answer or 503"),
+    ProxyGap("mirror", RouteRule, lambda r: r.mirror, "no copy is sent"),
+    ProxyGap("fault", RouteRule, lambda r: r.fault, "no fault is injected"),
+    ProxyGap(
+        "timeouts",
+        CallRule,
+        lambda r: r.timeout_s or r.attempt_timeout_s,
+        "those of its HTTP client hold",
+    ),
+    ProxyGap("retries", CallRule, lambda r: r.retry, "those of its HTTP client hold"),
+    ProxyGap("pool", CallRule, lambda r: r.connections, "that of its HTTP client holds"),
+    ProxyGap(
+        "balance-by",
+        CallRule,
+        lambda r: r.balance and r.balance.by in ("least-loaded", "round-robin"),
+        "it chooses at random by weight",
+    ),
+    ProxyGap("warmup", CallRule, lambda r: _balance(r).warmup_s, "new instances get a full share"),
+    ProxyGap(
+        "spill",
+        CallRule,
+        lambda r: _balance(r).spill_at != model.BalancePolicy().spill_at,
+        "calls stay in a zone that has two healthy instances",
+    ),
+)
+"""What the long poll `pollServices` leaves out."""
+_POLLER = "polls"
+_POLLED_KINDS = ("lane", "switch", "route", "call")
 
 
 def _by_header(rule: CallRule) -> bool:
@@ -204,9 +237,18 @@ def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
     `at-SIDE` says which limits are its to apply. `serves` names the service whose requests it
     receives; it applies the callee's limits of that service alone.
     """
-    sides = ["at-caller", *["at-gateway"] * (kind == "gateway")]
-    sides += ["at-callee", _serving(serves)] * bool(serves)
+    sides = [*_sides(serves), *["at-gateway"] * (kind == "gateway")]
     return (*KNOWN_FEATURES, *sides, *(f"no-{gap.name}" for gap in GAPS[kind]))
+
+
+def reported_by_poller(kinds: Collection[str], *, serves: str = "") -> tuple[str, ...]:
+    """Return the features of a polling program that obeys these kinds of rules."""
+    known = [each for each in KNOWN_FEATURES if each in kinds or each not in _POLLED_KINDS]
+    return (*known, *_sides(serves), _POLLER)
+
+
+def _sides(serves: str) -> list[str]:
+    return ["at-caller", *["at-callee", _serving(serves)] * bool(serves)]
 
 
 def _serving(service: str) -> str:
@@ -224,6 +266,13 @@ def unobeyed(document: RuleDocument, reported: Collection[str]) -> list[ProxyGap
 
     if "at-caller" not in reported:
         return []
+    if _POLLER in reported:
+        rules = [rule for rule in document.rules if rule.on and is_its_task(rule)]
+        return [
+            gap
+            for gap in POLLER_GAPS
+            if any(isinstance(rule, gap.kinds) and gap.is_used(rule) for rule in rules)
+        ]
     found = {
         gap.name: gap
         for rule, _, gap in gaps_in([document])

@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls, item_source
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -56,10 +57,12 @@ class RuleFeed:
         *,
         labels: Mapping[str, str] | None = None,
         features: Sequence[str] | None = None,
+        audience: AudienceIdentity | None = None,
     ) -> None:
         """Create the feed. `labels` describe this program, and decide which trials include it.
 
         `features` are those of the rule language that this program obeys, by default the SDK's.
+        `audience` replaces this process in trials, if the feed serves another program.
         """
         self.service = service
         self.rules = NO_RULES
@@ -82,6 +85,7 @@ class RuleFeed:
         self._client = CapabilityClient("config", registry)
         self._on_rules = on_rules
         self._labels = labels
+        self._audience = audience
         self._followers: dict[str, ItemFollower] = {}
         """The open followers, by the service whose documents they follow."""
         self._tried = {each: asyncio.Event() for each in (service.service, EVERY_SERVICE)}
@@ -177,8 +181,11 @@ class RuleFeed:
     async def _follow_once(self, service: str, group: str, pattern: ShardPattern) -> str:
         """Follow a service's rules until the subscription fails, and return why it failed."""
         failures: asyncio.Queue[str] = asyncio.Queue(1)
+        source = item_source(self._client, group, self._labels)
+        if self._audience is not None:
+            source = source._replace(identity=self._audience, is_own_address=lambda _: False)
         follower = ItemFollower(
-            item_source(self._client, group, self._labels),
+            source,
             [pattern],
             lambda _versions: self._on_versions(),
             partial(_offer, failures),

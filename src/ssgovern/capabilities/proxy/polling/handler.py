@@ -1,0 +1,78 @@
+"""Handles `pollServices`."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ssgovern import limits
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints.watching import seconds_of
+from ssgovern.api.http.request import WHO, ApiRequest
+from ssgovern.capabilities.proxy.polling import bodies
+from ssgovern.capabilities.proxy.polling.rendering import service_body
+from ssgovern.capabilities.proxy.polling.service import PollerKey, PollingService
+from ssgovern.capabilities.proxy.polling.stand_in import StandIn
+from ssgovern.capabilities.rules.language.items import check_service
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnavailableError
+from ssgovern.model import check_name, valid_key
+
+
+async def follow(context: ApiContext, request: ApiRequest) -> Answer:
+    """Acknowledge the tags that a program has applied, and wait for its services to change."""
+    program, query = request.body, request.query
+    assert isinstance(program, bodies.FollowAsk), "parsed as the operation declares"
+    assert isinstance(query, bodies.FollowQuery), "parsed as the operation declares"
+    key = PollerKey(request.caller, request.path["namespace"], request.path["group"], program.id)
+    check_name("namespace", key.namespace)
+    check_name("group", key.group)
+    wait_s = seconds_of(query.wait or "0")
+    request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
+    service: PollingService = context.backend.services["proxy"]
+    if why := context.backend.not_ready():
+        # A node that is cut off would keep its programs on old lists.
+        raise UnavailableError(f"this node is not ready: {why}")
+
+    def refusals() -> dict[int, bodies.FollowedService]:
+        return {
+            index: service_body(each.service, own=each.own, problem=problem)
+            for index, each in enumerate(program.services)
+            if (problem := _problem(context, request, key, each))
+        }
+
+    def create() -> StandIn:
+        name = program.name.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
+        registry = context.backend.cluster_client.separate(key.namespace, name)
+        return StandIn(registry, key.group, program)
+
+    if not program.services:
+        if key in service.stand_ins:
+            service.stand_ins[key].end()
+        return Answer(bodies.FollowedServices(services=[]))
+    refused = refusals()
+    allowed = [each for index, each in enumerate(program.services) if index not in refused]
+    unsent = [each for at, each in refused.items() if each.tag != program.services[at].applied]
+    wakeup = asyncio.Event()
+    with context.watches.one_more(wakeup, request.caller):
+        changed = await service.stand_in(key, create).poll(
+            allowed, wakeup, wait_s, lambda: bool(unsent) or context.watches.stopping
+        )
+    if changed and refusals().keys() != refused.keys():
+        # The caller's rights changed during the wait; its next poll is judged by the new ones.
+        changed = []
+    return Answer(bodies.FollowedServices(services=[*unsent, *changed]))
+
+
+def _problem(
+    context: ApiContext, request: ApiRequest, poller: PollerKey, asked: bodies.FollowedAsk
+) -> str:
+    """Return why one service cannot be followed, which must not stop the others."""
+    access, principal = context.access, request.scope.get(WHO)
+    try:
+        key = valid_key(poller.namespace, poller.group, asked.service)
+        check_service(asked.service)
+        if access is not None and not (asked.own and access.allows(principal, "register", key)):
+            access.check(principal, "read", *key)
+    except (InvalidArgumentError, PermissionDeniedError) as error:
+        return error.message
+    return ""

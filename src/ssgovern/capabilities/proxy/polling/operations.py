@@ -1,0 +1,34 @@
+"""The HTTP operation for polling programs."""
+
+from __future__ import annotations
+
+from importlib import import_module
+
+from ssgovern.api.http.answers import Answer, Stream
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.operation import FOLLOWING, Handle, Operation
+from ssgovern.api.http.request import ApiRequest
+from ssgovern.capabilities.proxy.polling import bodies
+from ssgovern.errors import ErrorCode
+
+
+async def _follow(context: ApiContext, request: ApiRequest) -> Answer | Stream:
+    # Imported at the first request, so that a node starts without the SDK's rules.
+    handle: Handle = import_module("ssgovern.capabilities.proxy.polling.handler").follow
+    return await handle(context, request)
+
+
+OPERATIONS = (
+    Operation(
+        "pollServices",
+        FOLLOWING,
+        "Wait for the instances and rules of some services, and acknowledge the applied ones",
+        bodies.FollowedServices,
+        _follow,
+        bodies.FollowQuery,
+        (ErrorCode.OVERLOADED,),
+        method="POST",
+        body=bodies.FollowAsk,
+        anywhere=True,
+    ),
+)

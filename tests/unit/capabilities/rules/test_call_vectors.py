@@ -1,0 +1,47 @@
+"""The test vectors that keep the Spring starter equal to the SDK."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from pathlib import Path
+
+import pytest
+from call_vectors import text_of_vectors
+
+from ssgovern.capabilities.proxy.polling import bodies
+from ssgovern.capabilities.rules.language.model import Match
+
+FILE = Path(__file__).parents[3] / "vectors" / "calls.json"
+
+
+def test_the_file_is_what_the_core_decides(request: pytest.FixtureRequest) -> None:
+    """After a change of the core, run this with `--rewrite`, then `mvn test` in java/."""
+    text = text_of_vectors()
+    if request.config.getoption("--rewrite"):
+        FILE.write_text(text, encoding="utf-8")
+    assert FILE.read_text(encoding="utf-8").splitlines() == text.splitlines()
+
+
+def test_the_file_has_every_field_and_outcome() -> None:
+    """A field of the poll that no scene uses would be untested in Java."""
+    text = FILE.read_text(encoding="utf-8")
+    scenes = json.loads(text)["scenes"]
+    kinds = {
+        "lanes": bodies.FollowedLane,
+        "switches": bodies.FollowedSwitch,
+        "routes": bodies.FollowedRoute,
+        "calls": bodies.FollowedCall,
+    }
+    for kind, body in kinds.items():
+        rules = [rule for scene in scenes for rule in scene["service"]["rules"][kind]]
+        used = {name for rule in rules for name, value in rule.items() if value}
+        assert {*body.model_fields} - used <= ({"until_ms"} if kind == "calls" else set()), kind
+    marks = ['"caller":[', '"label:', '"method":[', '"path":[', '"rpc":[', '"header:', '"query:']
+    marks += ['"cookie:', '"ip":["', '"lane":[', '"any":[{', '"none":[{']
+    assert len(marks) == len(dataclasses.fields(Match)), "send a new condition, or name it as a gap"
+    assert [each for each in marks if each not in text] == []
+    expected = [case["expected"] for scene in scenes for case in scene["cases"]]
+    assert {each.get("refusal") for each in expected} == {None, "switch", "lane", "route", "empty"}
+    assert {each["lane"] for each in expected} == {"", "gray", "blue", "unknown"}
+    assert any("ssg-labels" in each.get("headers", ()) for each in expected)
