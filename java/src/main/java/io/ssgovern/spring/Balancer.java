@@ -1,0 +1,111 @@
+package io.ssgovern.spring;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.DoubleSupplier;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.cloud.client.ServiceInstance;
+import org.springframework.cloud.client.loadbalancer.DefaultResponse;
+import org.springframework.cloud.client.loadbalancer.EmptyResponse;
+import org.springframework.cloud.client.loadbalancer.Request;
+import org.springframework.cloud.client.loadbalancer.RequestData;
+import org.springframework.cloud.client.loadbalancer.RequestDataContext;
+import org.springframework.cloud.client.loadbalancer.Response;
+import org.springframework.cloud.client.loadbalancer.RetryableRequestContext;
+import org.springframework.cloud.loadbalancer.core.ReactorServiceInstanceLoadBalancer;
+import org.springframework.http.HttpHeaders;
+import reactor.core.publisher.Mono;
+import reactor.core.scheduler.Schedulers;
+
+/** Chooses the instance for each call of one service, whichever client makes the call. */
+final class Balancer implements ReactorServiceInstanceLoadBalancer {
+  static final DoubleSupplier RANDOM = () -> ThreadLocalRandom.current().nextDouble();
+
+  private static final Log LOG = LogFactory.getLog(Balancer.class);
+  private static final long WARNING_PAUSE_MS = 10_000;
+
+  private final String service;
+  private final Target.Caller caller;
+  private final Follower.Followed followed;
+  private final SwitchAnswers answers;
+  private volatile long warnedMs;
+
+  Balancer(String service, Follower follower, SwitchAnswers answers) {
+    this.service = service;
+    this.caller = follower.caller;
+    this.followed = follower.follow(service);
+    this.answers = answers;
+  }
+
+  /**
+   * Completes once a service's first list has arrived or is overdue, never on the poll's thread.
+   */
+  static Mono<Void> ready(Follower.Followed followed) {
+    return followed.ready.isDone()
+        ? Mono.empty()
+        : Mono.fromFuture(followed.ready, true).publishOn(Schedulers.boundedElastic());
+  }
+
+  @Override
+  @SuppressWarnings("rawtypes") // as in Spring's interface
+  public Mono<Response<ServiceInstance>> choose(Request request) {
+    Object call = request == null ? null : request.getContext();
+    CallContext ofThread = Lanes.context();
+    Mono<Response<ServiceInstance>> choice =
+        Mono.deferContextual(view -> Mono.just(choose(call, Lanes.context(view, ofThread))));
+    return followed.ready.isDone() ? choice : ready(followed).then(choice);
+  }
+
+  private Response<ServiceInstance> choose(Object call, CallContext context) {
+    RequestData request =
+        call instanceof RequestDataContext known ? known.getClientRequest() : null;
+    Facts.Message message = request == null ? Facts.Message.NONE : messageOf(request);
+    Target.Decision decision = followed.now().decide(caller, context, message, RANDOM);
+    if (decision.refusal() != null) {
+      return refuse(decision.refusal());
+    }
+    List<Target.Instance> allowed = decision.instances();
+    if (call instanceof RetryableRequestContext retry && allowed.size() > 1) {
+      ServiceInstance failed = retry.getPreviousServiceInstance();
+      if (failed != null) {
+        allowed = Target.only(allowed, each -> !each.id().equals(failed.getInstanceId()));
+      }
+    }
+    Target.Instance chosen = Rules.byWeight(allowed, Target.Instance::weight, RANDOM.getAsDouble());
+    return new DefaultResponse(new Endpoint(service, chosen, decision.headers()));
+  }
+
+  private Response<ServiceInstance> refuse(Target.Refusal refusal) {
+    if (refusal.answer() != null) {
+      return new DefaultResponse(answers.endpointOf(service, refusal.answer()));
+    }
+    long nowMs = System.currentTimeMillis();
+    if (nowMs - warnedMs > WARNING_PAUSE_MS) {
+      warnedMs = nowMs;
+      LOG.warn(
+          refusal.rule().isEmpty()
+              ? "no instance of " + service + " takes traffic; see `ss-govern get " + service + "`"
+              : refusal.rule() + " says `otherwise: fail`, and finds no instance of " + service);
+    }
+    return new EmptyResponse();
+  }
+
+  private static Facts.Message messageOf(RequestData request) {
+    String path = request.getUrl().getPath();
+    return new Facts.Message(
+        request.getHttpMethod().name(),
+        Facts.present(path) == null ? "/" : path,
+        request.getUrl().getRawQuery(),
+        "",
+        name -> valuesOf(request.getHeaders(), name));
+  }
+
+  /** Of the methods that return all values, only forEach is the same in Spring 6 and 7. */
+  static List<String> valuesOf(HttpHeaders headers, String name) {
+    List<String> found = new ArrayList<>();
+    headers.forEach((key, values) -> found.addAll(key.equalsIgnoreCase(name) ? values : List.of()));
+    return found;
+  }
+}

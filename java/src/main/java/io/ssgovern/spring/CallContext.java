@@ -1,0 +1,97 @@
+package io.ssgovern.spring;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Predicate;
+import java.util.regex.Pattern;
+
+/**
+ * What a request passes on to the calls that it causes. Mirrors the SDK's {@code sdk/context.py}.
+ *
+ * <p>Headers are claims of another process: a bad one is ignored, and never fails a request.
+ *
+ * @param baggage the members of the request's {@code baggage} header, except for the lane
+ * @param isServed whether a request is being served, which has had its chance to enter a lane
+ */
+record CallContext(String lane, String baggage, boolean isServed) {
+  static final CallContext NONE = new CallContext("", "", false);
+  static final Predicate<String> IS_LANE =
+      Pattern.compile("[A-Za-z0-9._-]{1,64}").asMatchPredicate();
+
+  private static final String LANE_MEMBER = "ssg.lane";
+  private static final int BAGGAGE_CHARS_MAX = 8192;
+  private static final int CALLER_CHARS_MAX = 2048;
+
+  /** Reads the headers of a request that arrives. */
+  static CallContext of(Facts.Message request) {
+    CallContext found = ofBaggage(request.header("baggage"));
+    String named = passable(request.header("service-lane"), CALLER_CHARS_MAX);
+    named = named.substring(named.lastIndexOf('/') + 1);
+    return found.lane.isEmpty() && IS_LANE.test(named) ? found.inLane(named) : found;
+  }
+
+  /** Returns an arriving request with the caller that it claims to have. */
+  static Facts factsOf(Facts.Message request) {
+    Map<String, String> labels = new LinkedHashMap<>();
+    for (String pair : passable(request.header("ssg-labels"), CALLER_CHARS_MAX).split(",")) {
+      String[] parts = pair.split("=", 2);
+      labels.put(Facts.unquote(parts[0]), parts.length == 1 ? "" : Facts.unquote(parts[1]));
+    }
+    String caller = Facts.unquote(passable(request.header("ssg-caller"), CALLER_CHARS_MAX));
+    return new Facts(request, caller, labels, "");
+  }
+
+  CallContext inLane(String name) {
+    return new CallContext(name, baggage, isServed);
+  }
+
+  /**
+   * Returns the {@code baggage} header of a call. The call's own members replace inherited ones.
+   */
+  String baggageWith(String own) {
+    String members = baggage;
+    if (Facts.present(own) != null) {
+      Map<String, String> byKey = new LinkedHashMap<>();
+      for (String member : (ofBaggage(own).baggage + "," + baggage).split(",")) {
+        if (!member.isBlank()) {
+          byKey.putIfAbsent(member.split("=", 2)[0].strip(), member.strip());
+        }
+      }
+      members = String.join(",", byKey.values());
+    }
+    if (lane.isEmpty()) {
+      return members;
+    }
+    String joined = LANE_MEMBER + "=" + lane + (members.isEmpty() ? "" : "," + members);
+    // The callee ignores a header that is too long, so drop the members that do not fit.
+    boolean fits = joined.length() <= BAGGAGE_CHARS_MAX;
+    return fits ? joined : joined.substring(0, joined.lastIndexOf(',', BAGGAGE_CHARS_MAX));
+  }
+
+  private static CallContext ofBaggage(String header) {
+    String members = passable(header, BAGGAGE_CHARS_MAX);
+    if (!members.contains(LANE_MEMBER)) {
+      return new CallContext("", members, true);
+    }
+    String lane = "";
+    List<String> others = new ArrayList<>();
+    for (String member : members.split(",")) {
+      String[] parts = member.split("=", 2);
+      if (LANE_MEMBER.equals(parts[0].strip())) {
+        String value = parts.length == 1 ? "" : parts[1].split(";", 2)[0].strip();
+        lane = lane.isEmpty() && IS_LANE.test(value) ? value : lane;
+      } else if (!member.isBlank()) {
+        others.add(member.strip());
+      }
+    }
+    return new CallContext(lane, String.join(",", others), true);
+  }
+
+  /** Returns a header if every HTTP library can forward it; else "". */
+  private static String passable(String header, int charsMax) {
+    String text = header == null || header.length() > charsMax ? "" : header.replace('\t', ' ');
+    return text.chars().allMatch(each -> each >= ' ' && each <= '~') ? text.strip() : "";
+  }
+}

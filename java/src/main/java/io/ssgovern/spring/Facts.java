@@ -1,0 +1,114 @@
+package io.ssgovern.spring;
+
+import java.io.ByteArrayOutputStream;
+import java.nio.charset.StandardCharsets;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+
+/** A request as rules see it. Mirrors the SDK's {@code hooks/facts.py}. */
+record Facts(Message message, String caller, Map<String, String> labels, String lane) {
+
+  /** The parts that an HTTP library supplies. The path is decoded, and the query is not. */
+  record Message(
+      String method, String path, String query, String ip, Function<String, List<String>> headers) {
+    static final Message NONE = new Message("", "", null, "", name -> List.of());
+
+    /** Returns all values of a header as one, or null. */
+    String header(String name) {
+      List<String> values = headers.apply(name);
+      return values.isEmpty()
+          ? null
+          : utf8(String.join("cookie".equals(name) ? "; " : ",", values));
+    }
+
+    String parameter(String name) {
+      for (String pair : query == null ? new String[0] : query.replace('+', ' ').split("&")) {
+        String[] parts = pair.split("=", 2);
+        if (unquote(parts[0]).equals(name)) {
+          return parts.length == 1 ? "" : unquote(parts[1]);
+        }
+      }
+      return null;
+    }
+
+    String cookie(String name) {
+      String header = header("cookie");
+      for (String pair : header == null ? new String[0] : header.split(";")) {
+        String[] parts = pair.split("=", 2);
+        if (parts[0].strip().equals(name)) {
+          String value = parts.length == 1 ? "" : parts[1].strip();
+          value = value.startsWith("\"") ? value.substring(1) : value;
+          return value.endsWith("\"") ? value.substring(0, value.length() - 1) : value;
+        }
+      }
+      return null;
+    }
+  }
+
+  /** Returns the reader of a key such as {@code header:x-user}; null stands for no value. */
+  static Function<Facts, String> reader(String key) {
+    String name = key.substring(key.indexOf(':') + 1);
+    return switch (key.split(":")[0]) {
+      case "header" -> facts -> facts.message.header(name);
+      case "query" -> facts -> facts.message.parameter(name);
+      case "cookie" -> facts -> facts.message.cookie(name);
+      case "label" -> facts -> facts.labels.get(name);
+      case "method" -> facts -> present(facts.message.method);
+      case "path" -> facts -> present(facts.message.path);
+      case "ip" -> facts -> present(facts.message.ip);
+      case "caller" -> facts -> present(facts.caller);
+      case "lane" -> facts -> present(facts.lane);
+      case "rpc", "" -> facts -> null;
+      default -> throw new IllegalArgumentException("the key " + key + " needs a newer starter");
+    };
+  }
+
+  static String present(String value) {
+    return value == null || value.isEmpty() ? null : value;
+  }
+
+  /** Servers decode headers as Latin-1, but rules are written in UTF-8. */
+  private static String utf8(String header) {
+    int highest = header.chars().max().orElse(0);
+    if (highest < 0x80 || highest > 0xff) {
+      return header;
+    }
+    byte[] bytes = header.getBytes(StandardCharsets.ISO_8859_1);
+    String decoded = new String(bytes, StandardCharsets.UTF_8);
+    return decoded.indexOf(0xfffd) < 0 ? decoded : header;
+  }
+
+  /** Decodes percent escapes, and leaves malformed ones as they are. */
+  static String unquote(String text) {
+    if (text.indexOf('%') < 0) {
+      return text;
+    }
+    byte[] in = text.getBytes(StandardCharsets.UTF_8);
+    ByteArrayOutputStream out = new ByteArrayOutputStream();
+    for (int i = 0; i < in.length; i++) {
+      boolean isEscape = in[i] == '%' && i + 2 < in.length;
+      if (isEscape && HexFormat.isHexDigit(in[i + 1]) && HexFormat.isHexDigit(in[i + 2])) {
+        out.write(HexFormat.fromHexDigit(in[++i]) << 4 | HexFormat.fromHexDigit(in[++i]));
+      } else {
+        out.write(in[i]);
+      }
+    }
+    return out.toString(StandardCharsets.UTF_8);
+  }
+
+  /** Percent-encodes everything but letters, digits, {@code _.-~} and the safe characters. */
+  static String quote(String text, String safe) {
+    StringBuilder quoted = new StringBuilder();
+    for (byte each : text.getBytes(StandardCharsets.UTF_8)) {
+      boolean isPlain = Character.isLetterOrDigit(each) || "_.-~".indexOf(each) >= 0;
+      if (isPlain || safe.indexOf(each) >= 0) {
+        quoted.append((char) each);
+      } else {
+        quoted.append('%').append(HexFormat.of().withUpperCase().toHexDigits(each));
+      }
+    }
+    return quoted.toString();
+  }
+}

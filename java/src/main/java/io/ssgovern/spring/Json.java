@@ -1,0 +1,146 @@
+package io.ssgovern.spring;
+
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+
+/** A JSON value. Applications differ in their JSON library, so the starter relies on none. */
+record Json(Object value) {
+  private static final int DEPTH_MAX = 200;
+
+  /** Throws IllegalArgumentException if the text is no JSON. */
+  static Json parse(String text) {
+    try {
+      return new Parser(text).value(0);
+    } catch (IndexOutOfBoundsException | NumberFormatException e) {
+      throw new IllegalArgumentException("malformed JSON", e);
+    }
+  }
+
+  /** Encodes maps, collections, strings, numbers and booleans. */
+  static String write(Object value) {
+    if (value instanceof Map<?, ?> map) {
+      return map.entrySet().stream()
+          .map(each -> write(each.getKey()) + ":" + write(each.getValue()))
+          .collect(Collectors.joining(",", "{", "}"));
+    } else if (value instanceof Collection<?> list) {
+      return list.stream().map(Json::write).collect(Collectors.joining(",", "[", "]"));
+    } else if (value instanceof String text) {
+      StringBuilder quoted = new StringBuilder("\"");
+      for (char each : text.toCharArray()) {
+        boolean isPlain = each >= ' ' && each != '"' && each != '\\';
+        quoted.append(isPlain ? each : String.format("\\u%04x", (int) each));
+      }
+      return quoted.append('"').toString();
+    }
+    return String.valueOf(value);
+  }
+
+  Json get(String name) {
+    return value instanceof Map<?, ?> map && map.get(name) instanceof Json found
+        ? found
+        : new Json(null);
+  }
+
+  boolean isNull() {
+    return value == null;
+  }
+
+  String text() {
+    return value == null ? "" : (String) value;
+  }
+
+  String text(String name) {
+    return get(name).text();
+  }
+
+  double number(String name) {
+    return (Double) get(name).value;
+  }
+
+  boolean flag(String name) {
+    return Boolean.TRUE.equals(get(name).value);
+  }
+
+  <T> List<T> list(Function<Json, T> read) {
+    return value instanceof List<?> list
+        ? list.stream().map(Json.class::cast).map(read).toList()
+        : List.of();
+  }
+
+  <T> Map<String, T> map(Function<Json, T> read) {
+    Map<String, T> found = new LinkedHashMap<>();
+    if (value instanceof Map<?, ?> map) {
+      map.forEach((name, each) -> found.put((String) name, read.apply((Json) each)));
+    }
+    return found;
+  }
+
+  private static final class Parser {
+    private final String text;
+    private int at;
+
+    Parser(String text) {
+      this.text = text;
+    }
+
+    Json value(int depth) {
+      if (depth > DEPTH_MAX) {
+        throw new IllegalArgumentException("JSON is nested too deeply");
+      } else if (skip("{")) {
+        Map<String, Json> map = new LinkedHashMap<>();
+        for (; !skip("}"); skip(",")) {
+          String name = String.valueOf(value(depth + 1).value);
+          skip(":");
+          map.put(name, value(depth + 1));
+        }
+        return new Json(map);
+      } else if (skip("[")) {
+        List<Json> list = new ArrayList<>();
+        for (; !skip("]"); skip(",")) {
+          list.add(value(depth + 1));
+        }
+        return new Json(list);
+      } else if (skip("\"")) {
+        return new Json(string());
+      }
+      int start = at;
+      while (",]} \t\r\n".indexOf(text.charAt(at)) < 0) {
+        at++;
+      }
+      String word = text.substring(start, at);
+      return switch (word) {
+        case "null" -> new Json(null);
+        case "true", "false" -> new Json(Boolean.valueOf(word));
+        default -> new Json(Double.valueOf(word));
+      };
+    }
+
+    private String string() {
+      StringBuilder found = new StringBuilder();
+      for (char each = text.charAt(at++); each != '"'; each = text.charAt(at++)) {
+        if (each != '\\') {
+          found.append(each);
+        } else if (text.charAt(at++) == 'u') {
+          found.append((char) Integer.parseInt(text, at, at += 4, 16));
+        } else {
+          found.append("\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(text.charAt(at - 1))));
+        }
+      }
+      return found.toString();
+    }
+
+    private boolean skip(String token) {
+      while (text.charAt(at) <= ' ') {
+        at++;
+      }
+      boolean isThere = text.startsWith(token, at);
+      at += isThere ? 1 : 0;
+      return isThere;
+    }
+  }
+}

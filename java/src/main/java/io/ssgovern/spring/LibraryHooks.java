@@ -1,0 +1,166 @@
+package io.ssgovern.spring;
+
+import feign.Request;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.cloud.client.ServiceInstance;
+import org.springframework.cloud.client.loadbalancer.LoadBalancerRequestTransformer;
+import org.springframework.cloud.client.loadbalancer.Response;
+import org.springframework.cloud.client.loadbalancer.reactive.LoadBalancerClientRequestTransformer;
+import org.springframework.cloud.gateway.filter.GatewayFilterChain;
+import org.springframework.cloud.gateway.filter.GlobalFilter;
+import org.springframework.cloud.gateway.filter.ReactiveLoadBalancerClientFilter;
+import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
+import org.springframework.cloud.openfeign.loadbalancer.LoadBalancerFeignRequestTransformer;
+import org.springframework.core.Ordered;
+import org.springframework.core.annotation.Order;
+import org.springframework.http.HttpHeaders;
+import org.springframework.http.HttpRequest;
+import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.web.filter.OncePerRequestFilter;
+import org.springframework.web.reactive.function.client.ClientRequest;
+import org.springframework.web.server.ServerWebExchange;
+import org.springframework.web.server.WebFilter;
+import org.springframework.web.server.WebFilterChain;
+import reactor.core.publisher.Mono;
+
+/** Reads the lane where requests arrive, and adds the balancer's headers where calls leave. */
+final class LibraryHooks {
+  /** Ahead of security and of the application's filters, which may make calls. */
+  private static final int EARLY = Ordered.HIGHEST_PRECEDENCE + 10;
+
+  private LibraryHooks() {}
+
+  private static CallContext admit(
+      Follower follower, SsGovernProperties settings, Facts.Message request) {
+    return follower
+        .own
+        .now()
+        .admit(follower.caller, request, settings.trustLane(), Balancer.RANDOM);
+  }
+
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+  @Order(EARLY)
+  static final class Servlets extends OncePerRequestFilter {
+    private final Follower follower;
+    private final SsGovernProperties settings;
+
+    Servlets(Follower follower, SsGovernProperties settings) {
+      this.follower = follower;
+      this.settings = settings;
+    }
+
+    @Override
+    protected void doFilterInternal(
+        HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+        throws ServletException, IOException {
+      Facts.Message message =
+          new Facts.Message(
+              request.getMethod(),
+              Facts.unquote(request.getRequestURI()),
+              request.getQueryString(),
+              request.getRemoteAddr(),
+              name -> Collections.list(request.getHeaders(name)));
+      CallContext before = Lanes.swap(admit(follower, settings, message));
+      try {
+        chain.doFilter(request, response);
+      } finally {
+        Lanes.swap(before);
+      }
+    }
+  }
+
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
+  @Order(EARLY)
+  record WebFlux(Follower follower, SsGovernProperties settings) implements WebFilter {
+    @Override
+    public Mono<Void> filter(ServerWebExchange exchange, WebFilterChain chain) {
+      ServerHttpRequest request = exchange.getRequest();
+      InetSocketAddress peer = request.getRemoteAddress();
+      Facts.Message message =
+          new Facts.Message(
+              request.getMethod().name(),
+              request.getURI().getPath(),
+              request.getURI().getRawQuery(),
+              peer == null ? "" : peer.getHostString(),
+              name -> Balancer.valuesOf(request.getHeaders(), name));
+      CallContext context = admit(follower, settings, message);
+      return chain.filter(exchange).contextWrite(each -> each.put(CallContext.class, context));
+    }
+  }
+
+  @ConditionalOnClass(name = "org.springframework.web.client.RestTemplate")
+  static final class RestClients implements LoadBalancerRequestTransformer {
+    @Override
+    public HttpRequest transformRequest(HttpRequest request, ServiceInstance instance) {
+      Endpoint.headersOf(instance).forEach(request.getHeaders()::set);
+      return request;
+    }
+  }
+
+  @ConditionalOnClass(name = "org.springframework.web.reactive.function.client.WebClient")
+  static final class WebClients implements LoadBalancerClientRequestTransformer {
+    @Override
+    public ClientRequest transformRequest(ClientRequest request, ServiceInstance instance) {
+      Map<String, String> added = Endpoint.headersOf(instance);
+      return ClientRequest.from(request).headers(headers -> added.forEach(headers::set)).build();
+    }
+  }
+
+  @ConditionalOnClass(name = {"feign.Request", "org.springframework.cloud.openfeign.FeignClient"})
+  static final class FeignClients implements LoadBalancerFeignRequestTransformer {
+    @Override
+    public Request transformRequest(Request old, ServiceInstance instance) {
+      Map<String, Collection<String>> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+      headers.putAll(old.headers());
+      Endpoint.headersOf(instance).forEach((name, value) -> headers.put(name, List.of(value)));
+      return Request.create(
+          old.httpMethod(), old.url(), headers, old.body(), old.charset(), old.requestTemplate());
+    }
+  }
+
+  @ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
+  static final class Gateway implements GlobalFilter, Ordered {
+    /** A gateway forwards all headers, so a request's own claims must be taken out. */
+    private static final List<String> REPLACED =
+        List.of("baggage", "service-lane", "ssg-caller", "ssg-labels");
+
+    @Override
+    public int getOrder() {
+      return ReactiveLoadBalancerClientFilter.LOAD_BALANCER_CLIENT_FILTER_ORDER + 1;
+    }
+
+    @Override
+    public Mono<Void> filter(ServerWebExchange exchange, GatewayFilterChain chain) {
+      Response<ServiceInstance> chosen =
+          exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_LOADBALANCER_RESPONSE_ATTR);
+      if (chosen == null || !(chosen.getServer() instanceof Endpoint)) {
+        return chain.filter(exchange);
+      }
+      Map<String, String> added = Endpoint.headersOf(chosen.getServer());
+      return chain.filter(
+          exchange.mutate().request(each -> each.headers(all -> replace(all, added))).build());
+    }
+
+    /** HttpHeaders.remove differs between Spring 6 and 7, so the headers are written anew. */
+    private static void replace(HttpHeaders headers, Map<String, String> added) {
+      Map<String, List<String>> kept = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+      headers.forEach((name, values) -> kept.put(name, List.copyOf(values)));
+      REPLACED.forEach(kept::remove);
+      headers.clear();
+      kept.forEach((name, values) -> values.forEach(value -> headers.add(name, value)));
+      added.forEach(headers::set);
+    }
+  }
+}

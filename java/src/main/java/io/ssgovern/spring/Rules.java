@@ -1,0 +1,170 @@
+package io.ssgovern.spring;
+
+import java.util.ArrayList;
+import java.util.Base64;
+import java.util.List;
+import java.util.Map;
+import java.util.function.DoubleSupplier;
+import java.util.function.Function;
+import java.util.function.Predicate;
+import java.util.function.ToDoubleFunction;
+
+/** The rules of one service that are in force at one time. Mirrors {@code sdk/plans.py}. */
+final class Rules {
+  record Entrance(
+      Predicate<String> at, Predicate<Facts> match, double share, Function<Facts, String> sticky) {}
+
+  record Lane(
+      String id,
+      String name,
+      Predicate<Map<String, String>> members,
+      List<Entrance> enter,
+      boolean fails) {}
+
+  record Switch(
+      String id, Predicate<Facts> match, int status, Map<String, String> headers, byte[] body) {}
+
+  /** The instances that a route allows; {@code failingRule} is empty if others may stand in. */
+  record Side(Predicate<Map<String, String>> to, double weight, String failingRule) {
+    static final Side ANYWHERE = new Side(labels -> true, 1, "");
+  }
+
+  record Route(Predicate<Facts> match, List<Side> sides, Function<Facts, String> sticky) {}
+
+  record Call(Predicate<Facts> match, boolean isNear, Function<Facts, String> hash) {
+    static final Call DEFAULT = new Call(facts -> true, true, facts -> null);
+  }
+
+  final List<Lane> lanes;
+  final List<Switch> switches;
+  final List<Route> routes;
+  final List<Call> calls;
+  final List<String> sentLabels;
+
+  /** Why rules are skipped. A rule without one of its conditions would match too much. */
+  final List<String> faults = new ArrayList<>();
+
+  private final long nowMs;
+  private long endsMs = Long.MAX_VALUE;
+
+  Rules(Json rules, long nowMs) {
+    this.nowMs = nowMs;
+    lanes = inForce(rules.get("lanes"), Rules::readLane);
+    switches = inForce(rules.get("switches"), Rules::readSwitch);
+    routes = inForce(rules.get("routes"), Rules::readRoute);
+    calls = inForce(rules.get("calls"), Rules::readCall);
+    sentLabels = rules.get("sent_labels").list(Json::text);
+  }
+
+  /** Returns the Unix time at which the next of these rules ends. */
+  long endsMs() {
+    return endsMs;
+  }
+
+  /** Returns the lane that a request enters at a service. Without random, shares are skipped. */
+  String laneEntered(String service, Facts facts, DoubleSupplier random) {
+    for (Lane lane : lanes) {
+      for (Entrance each : lane.enter) {
+        if (each.at.test(Facts.present(service)) && each.match.test(facts)) {
+          if (each.share >= 1
+              || random != null && point(each.sticky, facts, lane.name, random) < each.share) {
+            return lane.name;
+          }
+        }
+      }
+    }
+    return "";
+  }
+
+  /** Returns the side of the first route that matches. */
+  Side side(Facts facts, DoubleSupplier random) {
+    Route route = first(routes, Route::match, facts, null);
+    return route == null
+        ? Side.ANYWHERE
+        : byWeight(route.sides, Side::weight, point(route.sticky, facts, "", random));
+  }
+
+  static <T> T first(List<T> rules, Function<T, Predicate<Facts>> match, Facts facts, T otherwise) {
+    for (T each : rules) {
+      if (match.apply(each).test(facts)) {
+        return each;
+      }
+    }
+    return otherwise;
+  }
+
+  /** Returns the item into whose share of the weights a point in [0, 1) falls. */
+  static <T> T byWeight(List<T> items, ToDoubleFunction<T> weight, double point) {
+    double total = 0;
+    for (T each : items) {
+      total += weight.applyAsDouble(each);
+    }
+    double sum = 0;
+    for (T each : items) {
+      sum += weight.applyAsDouble(each);
+      if (point * total < sum) {
+        return each;
+      }
+    }
+    return items.get(items.size() - 1);
+  }
+
+  private static double point(
+      Function<Facts, String> sticky, Facts facts, String salt, DoubleSupplier random) {
+    String value = Facts.present(sticky.apply(facts));
+    return value == null ? random.getAsDouble() : Sticky.point(value, salt);
+  }
+
+  private <T> List<T> inForce(Json rules, Function<Json, T> read) {
+    List<T> found = new ArrayList<>();
+    for (Json rule : rules.list(each -> each)) {
+      long untilMs =
+          rule.get("until_ms").isNull() ? Long.MAX_VALUE : (long) rule.number("until_ms");
+      try {
+        if (nowMs < untilMs) {
+          found.add(read.apply(rule));
+          endsMs = Math.min(endsMs, untilMs);
+        }
+      } catch (IllegalArgumentException e) {
+        faults.add("skipped " + rule.text("id") + ": " + e.getMessage());
+      }
+    }
+    return found;
+  }
+
+  private static Lane readLane(Json rule) {
+    List<Entrance> enter = rule.get("enter").list(Rules::readEntrance);
+    Predicate<Map<String, String>> members = Matching.labels(rule.get("members"));
+    return new Lane(rule.text("id"), rule.text("name"), members, enter, fails(rule));
+  }
+
+  private static Entrance readEntrance(Json each) {
+    Predicate<String> at = Matching.patterns(each.get("at"), false);
+    return new Entrance(at, match(each), each.number("share"), Facts.reader(each.text("sticky")));
+  }
+
+  private static Switch readSwitch(Json rule) {
+    Map<String, String> headers = rule.get("headers").map(Json::text);
+    byte[] body = Base64.getDecoder().decode(rule.text("body"));
+    return new Switch(rule.text("id"), match(rule), (int) rule.number("status"), headers, body);
+  }
+
+  private static Route readRoute(Json rule) {
+    String failing = fails(rule) ? rule.text("id") : "";
+    Function<Json, Side> side =
+        each -> new Side(Matching.labels(each.get("to")), each.number("weight"), failing);
+    return new Route(match(rule), rule.get("split").list(side), Facts.reader(rule.text("sticky")));
+  }
+
+  private static Call readCall(Json rule) {
+    return new Call(match(rule), "zone".equals(rule.text("near")), Facts.reader(rule.text("hash")));
+  }
+
+  private static Predicate<Facts> match(Json rule) {
+    return Matching.match(rule.get("match"));
+  }
+
+  private static boolean fails(Json rule) {
+    return "fail".equals(rule.text("otherwise"));
+  }
+}

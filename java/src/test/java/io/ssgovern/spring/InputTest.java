@@ -1,0 +1,71 @@
+package io.ssgovern.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import reactor.core.publisher.Mono;
+
+/** What the vectors cannot show: Java's own parsing, settings and threads. */
+class InputTest {
+  @Test
+  void anyTextSurvivesJson() {
+    String text = "a\"b\\c\n\0é😀/";
+    assertEquals(text, Json.parse(Json.write(Map.of("k", text))).text("k"));
+    assertEquals("\n/A", Json.parse(" { \"k\" : \"\\n\\/\\u0041\" } ").text("k"));
+  }
+
+  @ParameterizedTest
+  @ValueSource(
+      strings = {"", "<html>Bad gateway</html>", "{\"a\":", "[1,", "{\"a\":\"\\x\"}", "[,]"})
+  void otherAnswersAreRejected(String text) {
+    assertThrows(IllegalArgumentException.class, () -> Json.parse(text));
+  }
+
+  @Test
+  void ruleWithAnUnknownConditionIsSkippedWholeAndReported() {
+    String route = "{'routes':[{'id':'r#1','match':{'values':{'body:x':['1']}},'split':[]}]}";
+    Rules rules = new Rules(Json.parse(route.replace('\'', '"')), 0);
+    assertEquals(List.of(), rules.routes);
+    assertEquals(List.of("skipped r#1: the key body:x needs a newer starter"), rules.faults);
+  }
+
+  @Test
+  void headersThatServersDecodeAsLatin1AreReadAsUtf8() {
+    String sent = new String("张三".getBytes(StandardCharsets.UTF_8), StandardCharsets.ISO_8859_1);
+    Facts.Message request = new Facts.Message("", "", "", "", name -> List.of(sent, "b"));
+    assertEquals("张三,b", request.header("x-user"));
+  }
+
+  @Test
+  void longBaggageLosesMembersAndKeepsTheLane() {
+    CallContext context = new CallContext("gray", "a=1,b=" + "x".repeat(8180), true);
+    assertEquals("ssg.lane=gray,a=1", context.baggageWith(null));
+  }
+
+  @Test
+  void unusableSettingsAreNamedWithoutTheToken() {
+    assertThrows(
+        IllegalArgumentException.class, () -> new Nodes(List.of("ftp://a"), "n", "", null));
+    Exception error =
+        assertThrows(
+            IllegalArgumentException.class, () -> new Nodes(List.of("a"), "n", "ssg_1\n2", null));
+    assertFalse(error.getMessage().contains("ssg_1"));
+  }
+
+  @Test
+  void theLaneFollowsReactorToOtherThreadsAndEndsWithItsBlock() {
+    Mono<String> later =
+        Mono.delay(Duration.ofMillis(1))
+            .then(Mono.deferContextual(view -> Mono.just(Lanes.current(view))));
+    assertEquals("gray", Lanes.in("gray", later::block));
+    assertEquals("", later.block());
+  }
+}

@@ -1,0 +1,87 @@
+package io.ssgovern.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.function.DoubleSupplier;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+
+/** The starter decides as the SDK's core does; tests/call_vectors.py describes the file. */
+class VectorsTest {
+  private static Json vectors() throws IOException {
+    return Json.parse(Files.readString(Path.of("../tests/vectors/calls.json")));
+  }
+
+  @Test
+  void stickyKeysFallOnTheSamePoints() throws IOException {
+    List<List<Json>> rows = vectors().get("sticky_points").list(row -> row.list(each -> each));
+    assertFalse(rows.isEmpty());
+    for (List<Json> row : rows) {
+      assertEquals(row.get(2).value(), Sticky.point(row.get(1).text(), row.get(0).text()));
+    }
+  }
+
+  @TestFactory
+  Stream<DynamicTest> callsAreDecidedAlike() throws IOException {
+    List<Json> scenes = vectors().get("scenes").list(each -> each);
+    assertFalse(scenes.isEmpty());
+    return DynamicTest.stream(
+        scenes.stream(), scene -> scene.get("service").text("tag"), VectorsTest::play);
+  }
+
+  private static void play(Json scene) {
+    Target first = new Target(scene.get("service"), 0);
+    assertEquals(List.of(), first.rules.faults);
+    Target.Caller caller =
+        new Target.Caller(scene.text("caller"), scene.get("labels").map(Json::text));
+    for (Json each : scene.get("cases").list(one -> one)) {
+      Target target = first.at((long) each.number("now_ms"));
+      DoubleSupplier random = () -> each.number("random");
+      CallContext context =
+          each.get("served").isNull()
+              ? CallContext.NONE
+              : target.admit(caller, message(each.get("served")), true, random);
+      check(each, target.decide(caller, context, message(each.get("call")), random));
+    }
+  }
+
+  private static void check(Json vector, Target.Decision decision) {
+    Json expected = vector.get("expected");
+    String name = vector.toString().replace("Json[value=", "[");
+    assertEquals(expected.text("lane"), decision.lane(), name);
+    Target.Refusal refusal = decision.refusal();
+    if (!expected.get("refusal").isNull()) {
+      assertEquals(expected.text("refusal"), refusal == null ? null : refusal.kind(), name);
+      assertEquals(expected.text("rule"), refusal.rule(), name);
+      Double status = refusal.answer() == null ? null : Double.valueOf(refusal.answer().status());
+      assertEquals(expected.get("status").value(), status, name);
+      return;
+    }
+    assertNull(refusal, name);
+    List<Target.Instance> allowed = decision.instances();
+    List<String> ids = allowed.stream().map(Target.Instance::id).sorted().toList();
+    assertEquals(expected.get("instances").list(Json::text), ids, name);
+    String chosen = Rules.byWeight(allowed, Target.Instance::weight, vector.number("random")).id();
+    assertEquals(expected.text("chosen"), chosen, name);
+    assertEquals(expected.get("headers").map(Json::text), decision.headers(), name);
+  }
+
+  private static Facts.Message message(Json request) {
+    Map<String, List<String>> headers = request.get("headers").map(each -> List.of(each.text()));
+    return new Facts.Message(
+        request.text("method"),
+        request.text("path"),
+        request.text("query"),
+        request.text("ip"),
+        name -> headers.getOrDefault(name, List.of()));
+  }
+}
