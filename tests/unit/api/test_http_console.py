@@ -92,6 +92,7 @@ PAGES = (
     "/rules",
     "/rules/prod/default/orders",
     "/rules/prod/default/%2A",
+    "/gateway",
     "/cluster",
 )
 
@@ -400,6 +401,10 @@ class Watchman:
         ("POST", "/do/config/prod/default/orders/publish"),
         ("POST", "/do/config/prod/default/orders/restore?version=1&at=2"),
         ("POST", "/do/config/prod/default/orders/delete?at=2"),
+        ("GET", "/gateway"),
+        ("GET", "/live/gateway"),
+        ("GET", "/gateway/prod/default/gateway/add"),
+        ("POST", "/do/gateway/prod/default/gateway/remove?name=ann"),
         ("GET", "/rules"),
         ("GET", "/rules/prod/default/orders"),
         ("GET", "/rules/prod/default/%2A"),

@@ -9,6 +9,7 @@ from ssgovern.capability import Capability, LazyModule
 if TYPE_CHECKING:
     import ssgovern.capabilities.proxy.commands.gateway
     import ssgovern.capabilities.proxy.commands.proxy
+    import ssgovern.capabilities.proxy.console
     import ssgovern.capabilities.proxy.polling.operations
     import ssgovern.capabilities.proxy.polling.service
 
@@ -33,6 +34,7 @@ def _describe() -> Capability[here.polling.service.PollingService, None]:
                 "Govern the HTTP calls of a program in any language.",
             ),
         },
+        console=lambda: here.console.CONSOLE,
     )
 
 

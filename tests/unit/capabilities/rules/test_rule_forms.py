@@ -121,7 +121,35 @@ def test_any_text_is_read_back(value: str) -> None:
     assert read_yaml(flow(data))[0].data() == data
 
 
-@given(st.sampled_from([BLOCK, LANE, SWITCH]), st.data())
+ENTRIES = """kind: entry
+service: gateway
+rules:
+- {match: {path: /a/*}, forward: orders, auth: keys}  # partners
+- {match: {path: /b/*}, forward: orders, auth: {keys: ann, ask: login}}
+- {match: {path: /c}, answer: {status: 404}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("index", "changes", "auth"),
+    [
+        (0, {"order": "-1"}, "keys"),
+        (0, {"keys": "false"}, None),
+        (0, {"keys": "false", "issuer": "https://id.test"}, {"jwt": {"issuer": "https://id.test"}}),
+        (1, {"strip": "/b"}, {"keys": "ann", "ask": "login"}),
+        (1, {"keys": "false"}, {"ask": "login"}),
+        (2, {"keys": "true"}, "keys"),
+    ],
+)
+def test_an_entry_keeps_the_checks_that_its_form_does_not_change(
+    index: int, changes: dict[str, str], auth: object
+) -> None:
+    assert submitted(ENTRIES, index) == ENTRIES
+    written = json.loads(check_text(submitted(ENTRIES, index, **changes)).canonical)
+    assert written["rules"][index].get("auth") == auth
+
+
+@given(st.sampled_from([BLOCK, LANE, SWITCH, ENTRIES]), st.data())
 def test_any_form_is_applied_or_refused(text: str, data: st.DataObject) -> None:
     """For any input, the result keeps its comments or is a typed error."""
     names = [each.name for each in forms.FORMS[check_text(text).document.kind]]

@@ -31,7 +31,8 @@ class RuleField(NamedTuple):
 
     name: str
     path: DataPath
-    type: Literal["text", "list", "pairs", "json", "flag", "choice"] = "text"
+    type: Literal["text", "list", "pairs", "json", "flag", "section", "choice"] = "text"
+    """A section is a mapping that may be empty. The form shows only whether it is there."""
     example: str = ""
     """The placeholder text of the input. For a flag or a choice, it is the default value instead.
     """
@@ -47,7 +48,7 @@ _MATCH = (
 FORMS: Mapping[str, tuple[RuleField, ...]] = {
     "limit": (
         _NAME,
-        RuleField("at", ("at",), "choice", "callee", ("callee", "caller")),
+        RuleField("at", ("at",), "choice", "callee", ("callee", "caller", "gateway")),
         *_MATCH,
         RuleField("rate", ("rate",), example="100/s"),
         RuleField("burst", ("burst",)),
@@ -89,22 +90,42 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("hint", ("hint",)),
         _ON,
     ),
+    "entry": (
+        _NAME,
+        RuleField("forward", ("forward",), example="orders"),
+        RuleField("path", ("match", "path"), "list", "/api/orders/*"),
+        RuleField("strip", ("strip",), example="/api"),
+        RuleField("method", ("match", "method"), "list", "GET, POST"),
+        RuleField("order", ("order",), example="0"),
+        RuleField("allow", ("allow",), "list", "10.0.0.0/8"),
+        RuleField("keys", ("auth", "keys"), "section", "false"),
+        RuleField("issuer", ("auth", "jwt", "issuer"), example="https://id.example.com"),
+        RuleField("audience", ("auth", "jwt", "audience"), "list", "shop"),
+        RuleField("origins", ("cors", "origins"), "list", "https://app.example.com"),
+        RuleField("https", ("https-only",), "flag", "false"),
+        RuleField("compress", ("compress",), "flag", "false"),
+        _ON,
+    ),
 }
 """The inputs by kind of rule."""
 STICKY = RuleField("sticky", ("sticky",))
+_ANY_KEY: Plain = {"keys": {}}
+"""The long form of `auth: keys`."""
 
 
 def shown(field: RuleField, rule: Plain) -> str:
     """Return the text that a form field shows for a rule. The rule must be valid."""
-    value: Any = rule
+    value: Any = _spelled_out(rule)
     for step in field.path:
         if value is not None:
             value = value.get(step) if isinstance(step, str) else next(iter(_several(value)), None)
     if value is None:
-        return field.example if field.type in ("flag", "choice") else ""
+        return field.example if field.type in ("flag", "section", "choice") else ""
     match field.type:
         case "flag":
             return text(flag(value))
+        case "section":
+            return "true"
         case "json":
             return json.dumps(value, ensure_ascii=False, sort_keys=True)
         case "pairs":
@@ -116,10 +137,15 @@ def shown(field: RuleField, rule: Plain) -> str:
 def filled(fields: tuple[RuleField, ...], rule: Plain, texts: Mapping[str, str]) -> Plain:
     """Return the rule with a submitted form's changes applied. Raises InvalidArgumentError."""
     for field in fields:
-        given = texts.get(field.name, "false" if field.type == "flag" else "").strip()
+        given = texts.get(field.name, "false" if field.type in ("flag", "section") else "").strip()
         if given != shown(field, rule).strip():
-            rule = _with(rule, field.path, _value(field, given) if given else None) or {}
-    return rule
+            value = _value(field, given) if given else None
+            rule = _with(_spelled_out(rule), field.path, value) or {}
+    return rule | {"auth": "keys"} if rule.get("auth") == _ANY_KEY else rule
+
+
+def _spelled_out(rule: Plain) -> Plain:
+    return rule | {"auth": _ANY_KEY} if rule.get("auth") == "keys" else rule
 
 
 def _value(field: RuleField, given: str) -> Any:
@@ -129,6 +155,8 @@ def _value(field: RuleField, given: str) -> Any:
     match field.type:
         case "flag":
             return given == "true"
+        case "section":
+            return {} if given == "true" else None
         case "list":
             return _one_or_list(parts)
         case "pairs":
@@ -146,7 +174,7 @@ def _value(field: RuleField, given: str) -> Any:
             except ValueError as error:
                 raise InvalidArgumentError(f"not valid JSON: {error}") from None
         case _:
-            return int(given) if re.fullmatch("0|[1-9][0-9]{0,9}", given) else given
+            return int(given) if re.fullmatch("0|-?[1-9][0-9]{0,9}", given) else given
 
 
 def _with(data: Any, path: DataPath, value: Any) -> Any:

@@ -1,0 +1,24 @@
+"""The gateway's page in the console: entries with their figures, and consumers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.capabilities.proxy.console.texts import TEXTS
+from ssgovern.capability import LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.proxy.console.routes
+
+    here = ssgovern.capabilities.proxy.console
+else:
+    here = LazyModule(__name__)
+
+CONSOLE = ConsoleExtension(
+    "gateway",
+    pages=lambda: here.routes.add,
+    texts=TEXTS,
+    package=__name__,
+    audit_routes=(("post", "/do/gateway/{namespace}/{group}/{service}/{action}", "gateway_key"),),
+)

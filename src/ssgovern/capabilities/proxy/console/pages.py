@@ -1,0 +1,193 @@
+"""The gateway's page, and the actions on consumers. Entries are edited in the rules' editor.
+
+Invariant: a new key is only in the response to the request that made it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, NamedTuple, get_args
+from urllib.parse import urlencode
+
+from starlette.responses import Response
+
+from ssgovern import limits
+from ssgovern.api.http.console.calls import ConsoleCall, form_of, table_query_of
+from ssgovern.api.http.console.rendering import View, part, wrapped
+from ssgovern.api.http.console.site import Site, action_response, html
+from ssgovern.api.http.request import WANTED, note_changed
+from ssgovern.capabilities.configuration.items_for import PUBLISH
+from ssgovern.capabilities.rules import consumers
+from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
+from ssgovern.capabilities.rules.console.rows import RuleRow, rule_rows
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import GATEWAY_KINDS
+from ssgovern.capabilities.rules.limits import ROUTE_CHARS_MAX
+from ssgovern.capabilities.telemetry.answers import NamedCalls
+from ssgovern.capabilities.telemetry.console.addresses import PageAddress
+from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.lookups import briefly
+from ssgovern.capabilities.telemetry.queries import BreakdownQuery
+from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+
+_RANGES = ("1m", "15m", "1h", "24h")
+_ROUTES_MAX = 300
+_Action = Literal["add", "add-key", "revoke", "remove"]
+_ACTIONS: tuple[_Action, ...] = get_args(_Action)
+
+
+class Figures(NamedTuple):
+    """The gateway's requests by entry, or why there are none."""
+
+    address: PageAddress
+    by_route: Mapping[str, NamedCalls] = {}
+    fault: str = ""
+
+    def of(self, entry_id: str) -> NamedCalls | None:
+        """Return an entry's requests. Those that no entry forwarded have the empty id."""
+        return self.by_route.get(entry_id[:ROUTE_CHARS_MAX])
+
+
+def _key_in_query(call: ConsoleCall) -> ServiceKey:
+    namespace, group, service = (call.query.get(e, "").strip() for e in ("ns", "group", "service"))
+    return rules_key(namespace or DEFAULT_NAMESPACE, group or DEFAULT_GROUP, service or "gateway")
+
+
+def _path_of(key: ServiceKey) -> str:
+    return f"/gateway/{'/'.join(map(part, key))}"
+
+
+async def overview(site: Site, call: ConsoleCall) -> View:
+    """Render one gateway's entries and consumers, and links to the group's other gateways."""
+    key, renderer, filters = _key_in_query(call), call.renderer, table_query_of(call)
+    queries = RuleQueries(site, call, key)
+    if not any(queries.may_see(DocumentName(key.service, kind)) for kind in GATEWAY_KINDS):
+        queries.check(DocumentName(key.service, "entry"), "config-read")
+    found, listed = await queries.documents(), await queries.listed()
+    fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
+    documents = [] if isinstance(found, SsGovernError) else found
+    own = [e for e in documents if e.name.kind in GATEWAY_KINDS and e.name.service == key.service]
+    rows = rule_rows(own, site.backend.runtime.wall_ms() / 1000.0)
+    names = () if isinstance(listed, SsGovernError) else (each.name for each in listed)
+    others = sorted({each.service for each in names if each.kind == "entry"} - {key.service})
+
+    def shown(kind: str) -> list[RuleRow]:
+        wanted = filters.q.strip().casefold()
+        of_kind = (each for each in rows if each.stored.name.kind == kind)
+        return [e for e in of_kind if not wanted or wanted in _words_of(e).casefold()]
+
+    place = {"ns": key.namespace, "group": key.group, "service": key.service}
+    figures, most = await _figures(site, call, queries), limits.CONSOLE_ROWS_MAX
+    clients = sorted(shown("consumer"), key=lambda each: each.rule.name)
+    pieces = {
+        "gateway-notices": renderer.piece(
+            "gateway_notices", place, others, fault, await _problems(queries, bool(rows))
+        ),
+        "gateway-entries": renderer.piece(
+            "gateway_entries",
+            queries,
+            DocumentName(key.service, "entry"),
+            sorted(shown("entry"), key=lambda each: not getattr(each.rule, "hosts", ())),
+            most,
+            figures,
+            f"/gateway?{urlencode({**place, 'q': filters.q})}",
+            bool(filters.q or fault),
+        ),
+        "gateway-consumers": renderer.piece(
+            "gateway_consumers",
+            queries,
+            DocumentName(key.service, "consumer"),
+            clients,
+            most,
+            _path_of(key),
+            consumers.key_id,
+            bool(filters.q or fault),
+        ),
+    }
+    view = View({name: wrapped(name, each) for name, each in pieces.items()})
+    waiting = await queries.waiting(key.service)
+    view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
+    return view
+
+
+def of_overview(_site: Site, call: ConsoleCall) -> dict[str, object]:
+    """Return the extra template values of the page."""
+    return {"key": _key_in_query(call), "filters": table_query_of(call)}
+
+
+def _words_of(row: RuleRow) -> str:
+    hosts = getattr(row.rule, "hosts", ())
+    return " ".join((row.rule.id, row.rule.note, *hosts, *row.conditions, *row.effects))
+
+
+async def _problems(queries: RuleQueries, has_rules: bool) -> list[str] | None:
+    """Return what the running gateways cannot obey, or None if it has rules and none runs."""
+    found = await queries.followers() if queries.may_see_service() and has_rules else None
+    if found is None or isinstance(found, SsGovernError):
+        return []
+    return sorted({each.problem for each in found} - {""})[:10] if found else None
+
+
+async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figures:
+    key, kept = queries.key, {"range": call.query.get("range", "")}
+    address = PageAddress.of("", {"namespace": key.namespace}, kept, _RANGES)
+    if not queries.may_see_service():
+        return Figures(address)
+
+    async def ask() -> Figures:
+        visit = PageVisit(site, call, address)
+        scope = visit.scope(visit.window(settled=True))
+        query = BreakdownQuery(**scope, service=key.service, by="route", top=_ROUTES_MAX)
+        by_route = {each.name: each for each in (await visit.ask(query)).groups}
+        await visit.load_bounds()
+        fault = "; ".join(f"{id_}: {reason}" for id_, reason in visit.missing.items())
+        return Figures(visit.address, by_route, fault)
+
+    found = await briefly(call, ("entries", key, address, call.who and call.who.credential), ask)
+    if not isinstance(found, SsGovernError):
+        return found
+    if found.message == NO_COLLECTOR:
+        return Figures(address, fault=call.renderer.say("gateway_no_collector"))
+    return Figures(address, fault=call.renderer.fault(found))
+
+
+async def key_form(site: Site, call: ConsoleCall) -> Response:
+    """Return the dialog that makes a consumer, or a further key."""
+    key, action = _target_of(call)
+    RuleQueries(site, call, key).check(DocumentName(key.service, "consumer"), PUBLISH)
+    if action not in ("add", "add-key"):
+        raise NotFoundError(f"there is no form for {action}")
+    name = call.query.get("name", "")[: limits.NAME_CHARS_MAX]
+    return html(call.renderer.piece("gateway_key_form", _path_of(key), action, name))
+
+
+async def change_consumer(site: Site, call: ConsoleCall) -> Response:
+    """Add or remove a consumer, or one of its keys."""
+    key, action = _target_of(call)
+    form = {name: values[0].strip() for name, values in (await form_of(call, 3)).items()}
+    name = form.get("name") or call.query.get("name", "")
+    call.scope[WANTED] = [(name[: limits.NAME_CHARS_MAX], "", action)]
+    queries, secret = RuleQueries(site, call, key), ""
+    queries.check(DocumentName(key.service, "consumer"), PUBLISH)
+    if action in ("add", "add-key"):
+        secret = consumers.new_key(site.backend.runtime.random_bytes(consumers.KEY_BYTES))
+    given = secret or call.query.get("key", "")
+    edit = consumers.ConsumerEdit(action, name, given, form.get("note", ""), form.get("until", ""))
+    store = await queries.store(reading_with=PUBLISH)
+    document, made = await consumers.edit_consumer(store, key.service, edit)
+    queries.forget(document)
+    result = f"version {made.version}" if made.version else f"proposal {made.proposal}"
+    note_changed(call.scope, [(document.title, "", f"{result}: {action} {name}")])
+    if not made.version:
+        return action_response(call.renderer.say("did_config_propose", name=document.title), secret)
+    return action_response(call.renderer.say(f"gateway_did_{action}", name=name), secret)
+
+
+def _target_of(call: ConsoleCall) -> tuple[ServiceKey, _Action]:
+    key = rules_key(*(call.names[each] for each in ("namespace", "group", "service")))
+    for action in _ACTIONS:
+        if action == call.names["action"]:
+            return key, action
+    raise NotFoundError(f"there is no action {call.names['action']!r:.40}")
