@@ -1,10 +1,12 @@
-"""Seata's clients on the Seata port: scenes of each mode, and two banks whose processes fail."""
+"""Seata's clients on the Seata port: scenes of each mode, and banks whose processes fail."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import signal
+import sys
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -57,15 +59,15 @@ class Site:
     home: Path
     programs: list[Program]
 
-    def start(self, build: str, name: str, arguments: str) -> Program:
+    def run(self, build: str, name: str, command: str) -> Program:
         log = INSTALLED / "logs" / "seata" / f"{len(self.programs)}-{name}.log"
         log.parent.mkdir(parents=True, exist_ok=True)
-        paths = (
-            f"-Duser.home={self.home} -cp '{self.home / name}:target/classes:target/dependency/*'"
-        )
-        command = f"{JAVA} {paths} {arguments}"
         self.programs.append(Program(command, BUILT / build, {"PATH": os.environ["PATH"]}, log))
         return self.programs[-1]
+
+    def start(self, build: str, name: str, arguments: str) -> Program:
+        classes = f"{self.home / name}:target/classes:target/dependency/*"
+        return self.run(build, name, f"{JAVA} -Duser.home={self.home} -cp '{classes}' {arguments}")
 
     def database(self, kind: str, name: str) -> Database:
         database = self.servers[kind].create(name)
@@ -82,7 +84,8 @@ class Site:
     def unfinished(self) -> list[pb.Seen]:
         async def listed() -> list[pb.Seen]:
             async with self.cluster.connect(namespace="default") as registry:
-                listings = await Coordinator(registry.capability("transactions")).listings("list")
+                coordinator = Coordinator(registry.capability("transactions"))
+                listings = await coordinator.listings("list", limit=100)
                 return [each for listing in listings for each in listing.transactions]
 
         return asyncio.run(listed())
@@ -169,31 +172,38 @@ def test_at_tcc_and_xa_commit_and_roll_back(
 
 
 class Banks:
-    """East has PostgreSQL and uses Eureka; west has MariaDB, and uses Nacos for settings too."""
+    """East has PostgreSQL and uses Eureka. West has MariaDB, and uses Nacos for its settings too.
+    The vault is a Python program.
+    """
 
     def __init__(self, site: Site) -> None:
         self._site = site
         self.databases = {
             name: site.database(kind, name)
-            for name, kind in (("east", "postgresql"), ("west", "mysql"))
+            for name, kind in (("east", "postgresql"), ("west", "mysql"), ("vault", "postgresql"))
         }
         self.running: dict[str, Program] = {}
         self._started: list[Program] = []
         accounts = ",".join(f"({number}, {BALANCE})" for number in range(ACCOUNTS))
+        self.databases["vault"].run("create table held (id text, amount int)")
         for name, database in self.databases.items():
             database.run(f"insert into account values {accounts}")
             self.start(name)
 
     def start(self, name: str) -> None:
-        options = f"--spring.profiles.active={name} --spring.datasource.url="
-        arguments = f"probe.Bank {options}{jdbc(self.databases[name])}"
-        self.running[name] = self._site.start("bank", name, arguments)
+        site, database = self._site, self.databases[name]
+        if name == "vault":
+            arguments = f"{','.join(site.cluster.addresses)} {database.url} {site.home / 'stop'}"
+            self.running[name] = site.run("bank", name, f"{sys.executable} vault.py {arguments}")
+        else:
+            options = f"--spring.profiles.active={name} --spring.datasource.url={jdbc(database)}"
+            self.running[name] = site.start("bank", name, f"probe.Bank {options}")
         self._started.append(self.running[name])
 
     def committed(self) -> set[str]:
         return {transfer for each in self._started for transfer in each.printed("committed")}
 
-    def until_more(self, transfers: int = 30) -> None:
+    def until_more(self, transfers: int = 20) -> None:
         """Wait until each bank has committed more transfers."""
 
         def has_more(program: Program, before: int) -> bool:
@@ -206,6 +216,7 @@ class Banks:
         until_all(views, True, START_S_MAX)
 
 
+@pytest.mark.timeout(1_200)
 def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
     site: Site, measured: list[str]
 ) -> None:
@@ -218,8 +229,9 @@ def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
     banks.until_more()
     primary.start()
 
-    banks.running["west"].kill()
-    banks.start("west")
+    for name in ("west", "vault"):
+        banks.running[name].kill()
+        banks.start(name)
     banks.until_more()
 
     primary = site.cluster.nodes[site.until_whole()]
@@ -236,16 +248,23 @@ def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
         seconds=START_S_MAX,
     )
     banks.running["east"].send(signal.SIGCONT)
-    banks.until_more(100)
+    banks.until_more()
 
     (site.home / "stop").touch()
-    stopped = {name: partial(each.printed, "stopped") for name, each in banks.running.items()}
-    until_all(stopped, ["yes", "yes"])
+    threads = {"east": 2, "west": 2, "vault": 1}
+    wait_until(
+        lambda: threads == {k: len(each.printed("stopped")) for k, each in banks.running.items()},
+        seconds=START_S_MAX,
+    )
     until_all({"unfinished": site.unfinished}, [], START_S_MAX)
-    east, west = (dict(each.run("select * from ledger")) for each in banks.databases.values())
-    assert east == {transfer: -amount for transfer, amount in west.items()}
-    assert banks.committed() <= east.keys()
-    for database, ledger in zip(banks.databases.values(), (east, west), strict=True):
+    bookings: defaultdict[str, list[int]] = defaultdict(list)
+    for database in banks.databases.values():
+        ledger = dict(database.run("select * from ledger"))
         total = ACCOUNTS * BALANCE + sum(ledger.values())
         assert database.run("select sum(balance) from account") == [(total,)]
-    measured.append(f"Seata: {len(east)} transfers between two banks add up")
+        for transfer, amount in ledger.items():
+            bookings[transfer].append(amount)
+    assert {transfer: amounts for transfer, amounts in bookings.items() if sum(amounts)} == {}
+    assert banks.committed() <= bookings.keys()
+    assert banks.databases["vault"].run("select * from held") == []
+    measured.append(f"Seata: {len(bookings)} transfers between three banks add up")

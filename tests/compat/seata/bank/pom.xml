@@ -14,7 +14,8 @@
     <dependency><groupId>com.alibaba.cloud</groupId><artifactId>spring-cloud-starter-alibaba-seata</artifactId></dependency>
     <dependency><groupId>org.apache.dubbo</groupId><artifactId>dubbo</artifactId><version>3.3.6</version></dependency>
     <dependency><groupId>com.alibaba.nacos</groupId><artifactId>nacos-client</artifactId><version>2.5.1</version></dependency>
-    <dependency><groupId>com.netflix.eureka</groupId><artifactId>eureka-client-jersey3</artifactId><version>2.0.4</version></dependency>
+    <dependency><groupId>com.netflix.eureka</groupId><artifactId>eureka-client</artifactId><version>1.10.18</version></dependency>
+    <dependency><groupId>com.netflix.archaius</groupId><artifactId>archaius-core</artifactId><version>0.7.6</version></dependency>
     <dependency><groupId>org.postgresql</groupId><artifactId>postgresql</artifactId></dependency>
     <dependency><groupId>com.mysql</groupId><artifactId>mysql-connector-j</artifactId><version>8.0.33</version></dependency>
   </dependencies>

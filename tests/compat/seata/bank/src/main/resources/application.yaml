@@ -1,4 +1,5 @@
 logging.level.root: warn
+logging.level.org.springframework.context.support: error
 spring.cloud.openfeign.client.config.default.readTimeout: 10000
 seata:
   tx-service-group: ${spring.application.name}_tx_group
