@@ -33,12 +33,13 @@ _SEVERITIES |= zip(
 _SEVERITIES |= {f"{n + 1}0": 4 * n + 1 for n in range(6)}
 """Single digits are the levels of syslog, and 10 to 60 those of pino and Bunyan."""
 
-_WORDS = "|".join(word for word in _SEVERITIES if len(word) > 2 and word.isascii())
+_WORDS = "|".join(word for word in _SEVERITIES if len(word) > 2 or not word.isascii())
 _LEVEL = re.compile(
     r"""\b(?i:level|lvl|levelname|severity)"?[=:] ?"?(\w+)"""
     rf"|\[(?:\w+:)?((?i:{_WORDS})) *\]"  # nginx, Apache
-    rf"|(?<![\w/.=-])({_WORDS.upper()})(?![\w/.=-])"
-    rf"|(?:^|\t|\d )((?i:{_WORDS})|警告|严重|信息)(?:: |\t)"  # .NET, zap, java.util.logging
+    rf"|(?<![\w/.=-])((?=[A-Z])(?:{_WORDS.upper()}))(?![\w/.=-])"
+    rf"|\] [\w-]+\.({_WORDS.upper()}): "  # Monolog
+    rf"|(?:^|\t|\d )((?i:{_WORDS}))(?:: |\t)"  # .NET, zap, java.util.logging
     r"|^([IWEF])\d{4} \d\d:"  # glog
 )
 _LEVEL_CHARS = 160
@@ -103,6 +104,8 @@ def severity_of(level: str) -> int:
 def severity_in(line: str) -> int:
     """Return the severity of the first level that the start of a line names; 0 if there is none."""
     start = line[:_LEVEL_CHARS].partition("\n")[0]
+    if not start.isascii():
+        start = start.replace("【", "[").replace("】", "]").replace("：", ": ")
     # Splitting into words rules out most lines, ten times as fast as the expression does.
     words = start.encode(errors="replace").translate(_LETTERS).split()
     found = _LEVEL.search(start) if start[1:5].isdecimal() or _CLUES.intersection(words) else None

@@ -104,6 +104,9 @@ class EntrySplitter:
         expected = self._expected
         if _DATED.match(line.lstrip(" ") if not expected else line):
             return False
+        if line and self._lines[0].startswith('{"') and self._lines[0].endswith("}"):
+            # With anything joined to it, a JSON line would lose its fields.
+            return False
         if not line or line[0] in " \t" or line.startswith(_CAUSES + _CHAINED):
             return True
         if expected in ("python", "chain"):
@@ -121,8 +124,9 @@ class EntrySplitter:
             # A crash does not belong to the ordinary line that happens to precede it.
             is_announced = self._lines[0].startswith("Exception ")
             return is_announced or severity_in(self._lines[0]) >= WARNING
-        if _THROWN.match(line):
-            return bool(severity_in(self._lines[0]))
+        if thrown := _THROWN.match(line):
+            # Java's loggers attach exceptions at any level. Node prints its errors unannounced.
+            return severity_in(self._lines[0]) >= (1 if "." in thrown[0] else WARNING)
         return line in ("}", "]")
 
     def _advance(self, line: str) -> None:

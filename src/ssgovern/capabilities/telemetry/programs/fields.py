@@ -33,8 +33,10 @@ def line_of(entry: LogEntry, since_s: float, source: dict[str, str]) -> LoggedLi
     """
     fields = _fields_of(entry.text)
     if fields:
-        body = _take(fields, _MESSAGES) or entry.text
+        body = _take(fields, _MESSAGES).rstrip() or entry.text
         severity = log_text.severity_of(_take(fields, log_text.LEVEL_FIELDS))
+        # Docker and log shippers wrap a line of text, which has the level.
+        severity = severity or log_text.severity_in(body)
         own_s = _seconds(_take(fields, _TIMES))
         if stack := _take(fields, _STACKS):
             fields["exception.stacktrace"] = stack

@@ -86,6 +86,19 @@ def test_a_stack_trace_is_one_entry(kind: str, end: str, size_bytes: int) -> Non
     assert line_of(LogEntry(TRACES[kind], NOW_S), NOW_S, {}).level >= logging.ERROR
 
 
+@pytest.mark.parametrize("before", ['{"level":30,"msg":"a"}', '{"level":"error"}', "INFO priced"])
+def test_an_ordinary_line_does_not_hide_the_crash_after_it(before: str) -> None:
+    """Joined, the crash would have the other line's level, and a JSON line would be no JSON."""
+    entries = [before, "TypeError: no price\n    at get (/srv/app.js:3:9)"]
+    assert split("\n".join(entries).encode()) == entries
+
+
+def test_java_attaches_an_exception_at_any_level() -> None:
+    """An exception that is logged as information stays with its line."""
+    entry = "INFO retrying\njava.io.IOException: reset\n\tat a.B.c(B.java:1)"
+    assert split(entry.encode()) == [entry]
+
+
 def test_an_error_without_frames_takes_no_other_lines() -> None:
     """Plain lines after something that only looks like an exception stay entries of their own."""
     entries = ["Error: no such order", *map(str, range(100))]
@@ -118,6 +131,9 @@ def test_each_line_is_decoded_by_itself() -> None:
         (logging.WARNING, ["time=1 level=WARN+1", "warn: Shop[0]", "W0102 12:00:00 x", "警告: x"]),
         (logging.ERROR, ["2027/01/15 08:00:00 [error] 7#7", "[core:error] x", "SEVERE: x"]),
         (logging.ERROR, ["1.8e9\terror\tx", '{"log":{"level":"Err"}}', "a | ERROR | b"]),
+        (logging.ERROR, ["[08:00] production.ERROR: x", "1 【错误】 x", "[错误] x", "错误：x"]),
+        (logging.ERROR, ['{"log":"ERROR x\\n","stream":"stderr"}']),
+        (logging.INFO, ["没有 错误 发生", "see Level.ERROR: x", '{"level":"info","msg":"ERROR"}']),
         (logging.CRITICAL, ["x [emerg] y", '{"severity":"CRITICAL"}', '{"level":2}']),
     ],
 )
