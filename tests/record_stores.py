@@ -220,6 +220,11 @@ class RecordStoreContract:
             "host.name=box machine=box paid": [3],
             "host.name=bo": [],
             "AB" * 16: [0],
+            "“stock left” order＝77": [0],
+            "'stock left'": [0],
+            "order=77 !keyerror": [3, 2],
+            '!"no stock" level!=warn': [3],
+            "service!=b host.name!=box exception.type!=KeyError": [1],
         }.items():
             assert store.bodies(text=text) == [bodies[each] for each in wanted], text
 
@@ -227,7 +232,11 @@ class RecordStoreContract:
         """Names, attributes of any type, exceptions and the sender's resource are searched."""
         thrown = {"name": "exception", "attributes": key_values({"exception.type": "KeyError"})}
         failed = store.span(2, {"status": 500, "note": "缺货 " + "x" * 300}, events=[thrown])
-        other = store.span(2, {"status": 404, "http.route": "/a"}, at_ms=store.at_ms - 1)
+        other = store.span(
+            2,
+            {"status": 404, "http.route": "/a", "guid:x-request-id": "a=b"},
+            at_ms=store.at_ms - 1,
+        )
         store.send_spans("a", failed, env="prod")
         store.send_spans("b", other)
         self.settle()
@@ -240,6 +249,9 @@ class RecordStoreContract:
             "status=50": [],
             "route=/a service=b": [other],
             "env=prod status=404": [],
+            "status!=500": [other],
+            "!404 env!=test": [failed],
+            "guid:x-request-id=a=b": [other],
         }.items():
             assert store.traces(text=text) == [each["trace_id"] for each in wanted], text
 

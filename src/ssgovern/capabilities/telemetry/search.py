@@ -1,6 +1,7 @@
 """The text of a search: words, "phrases" and `field=value`, all of which must match. Pure.
 
-Any text is a search: a quote without its partner is an ordinary character.
+`!word` and `field!=value` must not match. Any text is a search: a quote without its partner is an
+ordinary character.
 """
 
 from __future__ import annotations
@@ -8,9 +9,14 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-SYNTAX = 'words, "phrases" and field=value, all of which must match'
+SYNTAX = 'words, "phrases" and field=value, all of which must match; !word and field!=value exclude'
 
-_TERM = re.compile(r'(?:([\w.@-]+)=)?(?:"((?:[^"\\]|\\.)+)"(?!\S)|(\S+))', re.DOTALL)
+_TERM = re.compile(
+    r"""([!！](?=[\w"'“‘]))?(?:([\w.@:-]+)([!！]?)[=＝])?"""
+    # Phones and Chinese input methods type curly quotes.
+    r"""(?:("(?:[^"\\]|\\.)+"|'[^']+'|[“”][^“”]+[“”]|‘[^’]+’)(?!\S)|(\S+))""",
+    re.DOTALL,
+)
 _STEPS_S = (1, 5, 15, 30, 60, 300, 900, 1_800, 3_600, 10_800, 43_200, 86_400)
 _BARS_MAX = 100
 
@@ -20,18 +26,20 @@ class SearchTerm(NamedTuple):
 
     field: str
     value: str
+    is_excluded: bool = False
 
     def __str__(self) -> str:
-        is_plain = re.fullmatch(r'[^\s"=]+', self.value)
+        is_plain = re.fullmatch(r"""[^\s"=＝!！'“”‘][^\s"=＝]*""", self.value)
         value = self.value if is_plain else '"{}"'.format(re.sub(r'(["\\])', r"\\\1", self.value))
-        return f"{self.field}={value}" if self.field else value
+        sign = "!" * self.is_excluded
+        return f"{self.field}{sign}={value}" if self.field else sign + value
 
 
 def terms_of(text: str) -> list[SearchTerm]:
     """Return the distinct terms of a search."""
     terms = (
-        SearchTerm(field, plain or re.sub(r'\\(["\\])', r"\1", quoted))
-        for field, quoted, plain in _TERM.findall(text)
+        SearchTerm(field, plain or re.sub(r'\\(["\\])', r"\1", quoted[1:-1]), bool(no or unequal))
+        for no, field, unequal, quoted, plain in _TERM.findall(text)
     )
     return list(dict.fromkeys(terms))
 

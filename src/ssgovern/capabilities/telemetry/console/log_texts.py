@@ -24,8 +24,14 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "only": ("Only lines with this value", "只看此值的日志"),
     "none": ("No log lines match", "没有匹配的日志"),
     "none_text": (
-        "Try a longer range. Logs come from ss-govern run, the SDK (warnings up) or OpenTelemetry.",
-        "请尝试更长的时间范围。日志来自 ss-govern run、SDK（警告及以上）或 OpenTelemetry。",
+        (
+            'Try a longer range. All terms must match: word, "a phrase", field=value, !excluded. '
+            "Logs come from ss-govern run, the SDK (warnings up) or OpenTelemetry."
+        ),
+        (
+            '请尝试更长的时间范围。所有条件须同时满足：关键词、"短语"、字段=值、!排除的词。'
+            "日志来自 ss-govern run、SDK（警告及以上）或 OpenTelemetry。"
+        ),
     ),
 }
 

@@ -27,9 +27,9 @@ def line_conditions(query: LinesQuery[Any]) -> Conditions:
         where.add("severity >= ?", SEVERITIES[query.level])
     for term in terms_of(query.text):
         if (levels := matching.severities(term)) is not None:
-            where.add("severity >= ? and severity < ?", levels.start, levels.stop)
+            _add_term(where, term, [("severity >= ? and severity < ?", levels.start, levels.stop)])
         else:
-            _add_any(where, [*_in_line(term), *_in_columns(term, ("lane",))])
+            _add_term(where, term, [*_in_line(term), *_in_columns(term, ("lane",))])
     return where
 
 
@@ -41,7 +41,7 @@ def add_span_search(where: Conditions, text: str) -> None:
         ]
         if encodings := matching.as_protobuf(term):
             clauses.append(("regexp_matches(hex(encoded), ?)", "|".join(encodings)))
-        _add_any(where, [*clauses, *_in_columns(term, matching.SPAN_FIELDS)])
+        _add_term(where, term, [*clauses, *_in_columns(term, matching.SPAN_FIELDS)])
 
 
 def _in_line(term: SearchTerm) -> Iterator[_Clause]:
@@ -71,6 +71,8 @@ def _in_columns(term: SearchTerm, columns: Sequence[str]) -> Iterator[_Clause]:
         )
 
 
-def _add_any(where: Conditions, clauses: Sequence[_Clause]) -> None:
+def _add_term(where: Conditions, term: SearchTerm, clauses: Sequence[_Clause]) -> None:
     sql = " or ".join(f"({each[0]})" for each in clauses)
+    if term.is_excluded:
+        sql = f"not coalesce({sql}, false)"
     where.add(sql, *(value for each in clauses for value in each[1:]))

@@ -20,7 +20,7 @@ def line_filters(text: str, emitters: str) -> list[str]:
     filters = []
     for term in terms_of(text):
         if (levels := matching.severities(term)) is not None:
-            filters.append(f"severity:range[{levels.start}, {levels.stop})")
+            filters.append(_any(term, [f"severity:range[{levels.start}, {levels.stop})"]))
             continue
         places = [
             f"(_msg:~{_quoted(matching.in_text(term))} -blank:=1)",
@@ -29,7 +29,7 @@ def line_filters(text: str, emitters: str) -> list[str]:
         ]
         if term.field:
             places.append(f"attributes:~{_quoted(re2_literal(matching.as_json(term)))}")
-        filters.append(f"({' OR '.join(places)})")
+        filters.append(_any(term, places))
     return filters
 
 
@@ -42,8 +42,12 @@ def span_pipes(text: str, emitters: str) -> str:
             *_in_hex(term),
             *_in_columns(term, matching.SPAN_FIELDS, emitters),
         ]
-        filters.append(f"({' OR '.join(places)})")
+        filters.append(_any(term, places))
     return f"{_DECODE} | filter {' '.join(filters)} | delete raw, hex | " if filters else ""
+
+
+def _any(term: SearchTerm, places: Sequence[str]) -> str:
+    return f"{'!' * term.is_excluded}({' OR '.join(places)})"
 
 
 def _in_hex(term: SearchTerm) -> list[str]:

@@ -32,7 +32,7 @@ def escaped(text: str) -> str:
 
 def in_text(term: SearchTerm) -> str:
     """Return the regular expression that finds a term in a body or in an encoded span."""
-    field, value = map(re2_literal, term)
+    field, value = re2_literal(term.field), re2_literal(term.value)
     if not field:
         return f"(?i){value}"
     return rf"""(?i)(?:^|[^\w.]){field}(?:=|": ?)["']?{value}(?:\W|$)"""
@@ -40,7 +40,7 @@ def in_text(term: SearchTerm) -> str:
 
 def in_values(term: SearchTerm) -> str:
     """Return the regular expression that finds a term in the values of a line's attributes."""
-    field, value = (re2_literal(escaped(each)) for each in term)
+    field, value = re2_literal(escaped(term.field)), re2_literal(escaped(term.value))
     if not field:
         return f'(?i)": "{_IN_VALUE}{value}'
     return rf'(?i)": "(?:{_IN_VALUE}(?:[^\w."\\]|\\[^u]))?{field}=(?:\\")?{value}\W'
