@@ -94,9 +94,15 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
 
         [event] = ops.posts[0].document["events"]
         assert "app.yaml #2 published" in event["recent_changes"][0]["text"]
+        page.goto("/audit")
+        expect(page.locator("#audit")).to_contain_text("Test the receiver ops", timeout=WAIT_MS)
+        page.goto("/services/default/default/orders")
+        page.locator("#tm-alarmed").get_by_role("link", name="too few").click()
+        expect(page.locator("h1")).to_have_text("too few")
         page.goto(event["url"])
         shows("facts", "instances 1 fires below 2")
         shows("changes", "app.yaml #2 published")
+        expect(page.locator("#tm-changes .tm-mark")).to_have_text(["2", "1"])
         shot(page, "alarm")
         press("Undo")
         shows("changes", "restores #1")

@@ -208,6 +208,25 @@ def test_a_chart_is_dragged_and_a_spike_leads_to_traces(page: Page) -> None:
     assert since < int(httpx.URL(page.url).params["until"]) < until
 
 
+def test_a_tap_shows_a_reading_that_leads_to_traces(browser: Browser, observed: Observed) -> None:
+    """A finger cannot hover, so a tap shows the values, with a button for that moment's traces."""
+    with browser.new_context(has_touch=True, viewport={"width": 390, "height": 820}) as context:
+        page = context.new_page()
+        page.goto(f"http://127.0.0.1:{observed.http_port}/telemetry/services/default/stock")
+        page.locator("#tm-plot-errors").tap(position={"x": 60, "y": 60})
+        expect(page.locator(".tm-reading")).to_contain_text("%")
+        page.locator(".tm-reading button").tap()
+        page.wait_for_url(re.compile("/telemetry/traces.*failed=1.*until="))
+
+
+def test_a_database_has_only_the_tabs_that_suit_it(page: Page) -> None:
+    """It has no instances, rules or rollouts, unlike a registered service that is named `redis`."""
+    page.goto("/telemetry/services/default/postgresql%40db%3A5432")
+    expect(page.locator(".tabs a")).to_have_text(["Calls", "Traces"])
+    page.goto("/telemetry/services/default/redis")
+    expect(page.locator("#tab-instances")).to_be_visible()
+
+
 def test_figures_stand_beside_instances_and_sliders(page: Page, observed: Observed) -> None:
     """A bad instance is red beside its buttons, and a version's figures leave its slider alone."""
     for version, status in (("v1", 2), ("v2", 5)):
@@ -249,6 +268,9 @@ def test_a_service_has_its_own_bounds(page: Page, observed: Observed) -> None:
     expect(page.locator(".tm-node.ok")).to_have_count(5)
     expect(page.locator(".tm-edge.slow, .tm-edge.failing, .tm-bad:not(span)")).to_have_count(0)
     expect(page.locator("#tm-notice")).to_contain_text("'web.slow'")
+    page.goto("/telemetry?range=15m")
+    page.get_by_role("link", name="Set for a service").click()
+    expect(page.get_by_placeholder("reports.slow = 30s")).to_be_visible()
 
 
 def test_layers_and_live_updates_keep_the_picture(page: Page, observed: Observed) -> None:

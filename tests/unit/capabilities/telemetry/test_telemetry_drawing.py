@@ -208,12 +208,12 @@ def test_measures_read_the_names_of_other_runtimes(
     assert measure.value(readings_of(samples)) == expected
 
 
-def test_the_numbers_of_close_marks_stay_apart() -> None:
-    """Lines stand at the times of their marks, while the numbers make room within the plot."""
+def test_a_number_never_stands_over_the_line_of_another_mark() -> None:
+    """Close marks share one label, so a rollout's many marks do not displace the next change's."""
     marks = [ChartMark(time_ms, "rule", "") for time_ms in (10, 10, 11, 50, 99, 100)]
     chart = TimeAxis(TimeWindow(0, 100), 1, marks).chart("rate", ChartUnit(str, 1), {})
-    assert [x for x, _, _ in chart.marks] == [10, 10, 11, 50, 99, 100]
-    assert [number_x for _, number_x, _ in chart.marks] == [10, 14, 18, 50, 96, 100]
+    assert [x for x, _ in chart.marks] == [10, 10, 11, 50, 99, 100]
+    assert [each[:2] for each in chart.labels] == [(10, "1–3"), (50, "4"), (99, "5–6")]
 
 
 def test_figures_are_brief_and_never_flatter() -> None:

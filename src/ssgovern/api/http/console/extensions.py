@@ -79,6 +79,8 @@ class ConsoleExtension(NamedTuple):
     """The capability's tabs on a service's page. The page behind a tab sets `Page.tab`."""
     menu_entries: tuple[MenuEntry, ...] = ()
     """Entries that follow Overview, for users who have the right `read` somewhere."""
+    only_tabs: Callable[[ServiceKey], tuple[str, ...]] = lambda _: ()
+    """Returns the tabs that suit a callee that is no service, such as a database; else nothing."""
 
 
 @cache

@@ -40,9 +40,11 @@ def frame_of(site: Site, page: Page, call: ConsoleCall) -> ServiceFrame | None:
     if not page.tab or (key := page.service(call)) is None:
         return None
     time = urlencode({e: call.query[e][:_TIME_CHARS_MAX] for e in _TIME if call.query.get(e)})
+    only = next(filter(None, (each.only_tabs(key) for each in extensions())), ())
     tabs = []
     for tab, label in sorted(_tabs(), key=lambda each: each[0].place):
-        if tab.name == page.tab or is_granted(call, tab.action):
+        is_useful = not only or tab.name in only
+        if tab.name == page.tab or (is_useful and is_granted(call, tab.action)):
             url = tab.url(key)
             tabs.append((tab.name, label, f"{url}{'&' if '?' in url else '?'}{time}".rstrip("?&")))
     may_read = site.access is None or site.access.allows(call.who, "read", key)

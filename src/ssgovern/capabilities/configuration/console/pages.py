@@ -244,6 +244,7 @@ class ConfigPages:
             "key": key,
             "v": present,
             "text": text,
+            "hint": call.query.get("hint", "")[:200],
             "types": TYPES,
             "content_max": config_limits.CONFIG_CONTENT_BYTES_MAX,
             "comment_max": config_limits.CONFIG_COMMENT_BYTES_MAX,

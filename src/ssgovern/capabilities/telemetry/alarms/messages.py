@@ -95,7 +95,8 @@ class MessageDraft(NamedTuple):
                 when = "几乎同时" if is_chinese else "at about the same time"
             what = ": ".join(filter(None, (change.service, change.text[is_chinese])))
             undo = self.link(change.path) or change.undo_command
-            way_back = undo and f" | {'撤销' if is_chinese else 'undo'}: {undo}"
+            verb = ("undo", "撤销") if change.undo_command else ("see", "查看")
+            way_back = undo and f" | {verb[is_chinese]}: {undo}"
             lines.append(f"{when}, {what}{way_back}")
         return lines
 

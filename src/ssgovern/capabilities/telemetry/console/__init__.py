@@ -15,7 +15,9 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     records_of,
 )
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
+from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capability import LazyModule
+from ssgovern.model import ServiceKey
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.console.formats
@@ -24,6 +26,13 @@ if TYPE_CHECKING:
     here = ssgovern.capabilities.telemetry.console
 else:
     here = LazyModule(__name__)
+
+
+def _only_tabs(key: ServiceKey) -> tuple[str, ...]:
+    # A plain name such as `redis` may also be a registered service.
+    is_address = "@" in key.service and kind_of_peer(key.service) != "service"
+    return ("calls", "traces") if is_address else ()
+
 
 CONSOLE = ConsoleExtension(
     "telemetry",
@@ -36,6 +45,15 @@ CONSOLE = ConsoleExtension(
         ServiceTab("logs", partial(records_of, "logs"), 40, "telemetry-read"),
         ServiceTab("traces", partial(records_of, "traces"), 50, "telemetry-read"),
         ServiceTab("changes", partial(records_of, "changes"), 60),
+    ),
+    only_tabs=_only_tabs,
+    audit_routes=(
+        ("post", f"/do{HOME}/silences/{{namespace}}", "alarms_silence"),
+        ("post", "/api/v1/alarms/silences", "alarms_silence"),
+        ("post", f"/do{HOME}/silence/{{name}}/end", "alarms_unsilence"),
+        ("delete", "/api/v1/alarms/silences/{name}", "alarms_unsilence"),
+        ("post", f"/do{HOME}/receivers/{{name}}/test", "alarms_test"),
+        ("post", "/api/v1/alarms/receivers/{name}/test", "alarms_test"),
     ),
     menu_entries=(
         MenuEntry("telemetry_alarms", f"{HOME}/alarms", ALARM_COUNT),

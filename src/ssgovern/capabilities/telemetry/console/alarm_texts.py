@@ -91,5 +91,8 @@ _TEXTS: dict[str, tuple[str, str]] = {
 
 TEXTS = {
     "telemetry_alarms": ("Alarms", "告警"),
+    "done_alarms_silence": ("Silence alarms", "静默告警"),
+    "done_alarms_unsilence": ("End the silence {name}", "结束静默 {name}"),
+    "done_alarms_test": ("Test the receiver {name}", "测试接收方 {name}"),
     **{f"telemetry_alarm_{key}": texts for key, texts in _TEXTS.items()},
 }

@@ -16,7 +16,7 @@ LINES_MAX = 6
 """The most lines in one chart; there is one colour for each."""
 MARKS_MAX = 20
 _TICKS_MAX = 5
-_MARK_WIDTH = 4
+_MARK_WIDTH = 5
 _TICKS_S = (60, 300, 900, 1_800, 7_200, 21_600, 43_200, 172_800, 604_800)
 
 Points = Sequence[tuple[int, float]]
@@ -42,6 +42,14 @@ class ChartMark(NamedTuple):
     text: str
 
 
+class MarkLabel(NamedTuple):
+    """The number of a mark, or a range such as `2–5` for marks that stand close together."""
+
+    x: float
+    numbers: str
+    text: str
+
+
 class ChartLine(NamedTuple):
     """A named line as two SVG paths: one for connected points and one for isolated points."""
 
@@ -62,8 +70,9 @@ class LineChart(NamedTuple):
     """The horizontal grid lines, each as its y coordinate and its label."""
     ticks: list[tuple[float, int]]
     """The ticks of the time axis, each as its x coordinate and its time in milliseconds."""
-    marks: list[tuple[float, float, ChartMark]]
-    """The marked changes, each with the x coordinates of its line and of its numbered label."""
+    marks: list[tuple[float, ChartMark]]
+    """The marked changes, each with the x coordinate of its line."""
+    labels: list[MarkLabel]
     readings: str
     """JSON for the hover tooltip. For each step it holds x, the time, and each line's value as
     text.
@@ -97,7 +106,7 @@ class TimeAxis(NamedTuple):
         range_s = (until_ms - since_ms) / 1000
         tick_ms = 1000 * next((s for s in _TICKS_S if s * _TICKS_MAX >= range_s), _TICKS_S[-1])
         ticks = range(-(-since_ms // tick_ms) * tick_ms, until_ms, tick_ms)
-        marks_x = [self.x(each.time_ms) for each in self.marks]
+        marks = [(self.x(each.time_ms), each) for each in self.marks]
         readings = [
             [self.x(ms), ms, *(unit.write(e[ms]) if ms in e else "" for e in shown.values())]
             for ms in sorted({ms for each in shown.values() for ms in each})
@@ -107,7 +116,8 @@ class TimeAxis(NamedTuple):
             [self._line(name, points, top) for name, points in shown.items()],
             [(y, unit.write(top * (100 - y) / 100) if y < 100 else "0") for y in (0, 50, 100)],
             [(self.x(ms), ms) for ms in ticks if 4 < self.x(ms) < 96],
-            list(zip(marks_x, _spread(marks_x), self.marks, strict=True)),
+            marks,
+            _labels(marks),
             json.dumps(readings, separators=(",", ":"), ensure_ascii=False),
             range_s > 86_400,
             self.window,
@@ -129,16 +139,24 @@ class TimeAxis(NamedTuple):
         )
 
 
-def _spread(places: Sequence[float]) -> list[float]:
-    """Move the numbered labels of a chart's marks apart, so that none covers another.
+def _labels(marks: Sequence[tuple[float, ChartMark]]) -> list[MarkLabel]:
+    """Number the marks, which are in the order of time.
 
-    `places` holds their x coordinates, in ascending order. The labels stay within the plot.
+    Close marks share a label, because a label that made room would stand over another's line.
     """
-    spread: list[float] = []
-    for index, x in enumerate(places):
-        least = spread[-1] + _MARK_WIDTH if spread else 0
-        spread.append(round(min(max(x, least), 100 - _MARK_WIDTH * (len(places) - 1 - index)), 2))
-    return spread
+    groups: list[list[int]] = []
+    for index, (x, _) in enumerate(marks):
+        if not groups or x - marks[groups[-1][0]][0] >= _MARK_WIDTH:
+            groups.append([])
+        groups[-1].append(index)
+    return [
+        MarkLabel(
+            marks[each[0]][0],
+            "–".join(str(index + 1) for index in sorted({each[0], each[-1]})),
+            "\n".join(marks[index][1].text for index in each),
+        )
+        for each in groups
+    ]
 
 
 def _round_above(value: float, base: int) -> float:

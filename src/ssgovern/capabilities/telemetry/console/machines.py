@@ -95,7 +95,12 @@ async def fill_charts(visit: PageVisit) -> None:
 
 
 async def charts_of_quantity(
-    visit: PageVisit, window: TimeWindow, quantity: str, service: str, machine: str
+    visit: PageVisit,
+    window: TimeWindow,
+    quantity: str,
+    service: str,
+    machine: str,
+    marks: Sequence[ChartMark],
 ) -> list[LineChart]:
     """Return the chart of one quantity, of a machine or else of a service's instances."""
     senders: Sequence[SampledMachine | SampledRuntime]
@@ -107,7 +112,7 @@ async def charts_of_quantity(
         senders = (await visit.ask(RuntimesQuery(**scope, top=_SENDERS_MAX))).runtimes
     known = measures.OF_MACHINES if machine else measures.OF_RUNTIMES
     shown = [each for each in known if (each.of or each.key) == quantity]
-    return (await _charts(visit, window, scope, _rows(senders, window, shown), shown))[0]
+    return (await _charts(visit, window, scope, _rows(senders, window, shown), shown, marks))[0]
 
 
 def _rows(

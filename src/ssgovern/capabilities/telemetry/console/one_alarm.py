@@ -72,11 +72,11 @@ async def _fill(visit: PageVisit) -> None:
     is_of_service = alarm.service != EVERY
     marks = await _show_changes(visit, alarm, window) if is_of_service else []
     try:
-        charts = await _sample_charts(visit, alarm, window)
+        charts = await _sample_charts(visit, alarm, window, marks)
         charts += await _call_charts(visit, alarm, window, marks) if is_of_service else []
-        visit.show("chart", "alarm_charts", charts, "")
+        visit.show("chart", "alarm_charts", alarm, charts, "")
     except SsGovernError as error:
-        visit.show("chart", "alarm_charts", (), visit.call.renderer.fault(error))
+        visit.show("chart", "alarm_charts", alarm, (), visit.call.renderer.fault(error))
 
 
 async def _show_changes(visit: PageVisit, alarm: AlarmFacts, window: TimeWindow) -> list[ChartMark]:
@@ -88,20 +88,22 @@ async def _show_changes(visit: PageVisit, alarm: AlarmFacts, window: TimeWindow)
     found = await changes_in(visit, earlier, alarm.service, MARKS_MAX, callees=True)
     found = found.model_copy(update={"changes": list(filter(is_suspect, found.changes))})
     may_undo = may(visit.site, visit.call, "config-publish")
-    rows = await visit.rendered("change_rows", found.changes, may_undo)
+    marks = [each for each in marks_of(visit, found) if each.time_ms >= window.since_ms]
+    numbers = {each.id: len(marks) - n for n, each in enumerate(found.changes[: len(marks)])}
+    rows = await visit.rendered("change_rows", found.changes, may_undo, numbers)
     visit.show("changes", "alarm_changes", found, rows)
-    return [each for each in marks_of(visit, found) if each.time_ms >= window.since_ms]
+    return marks
 
 
 async def _sample_charts(
-    visit: PageVisit, alarm: AlarmFacts, window: TimeWindow
+    visit: PageVisit, alarm: AlarmFacts, window: TimeWindow, marks: Sequence[ChartMark]
 ) -> list[LineChart]:
     """Draw an alarm's metric, if it is one of a machine or of a service's processes."""
     from ssgovern.capabilities.telemetry.alarms.readings import OF_MACHINES, OF_PROCESSES
 
     machine = alarm.subject if alarm.on == "machine" else ""
     if quantity := (OF_MACHINES if machine else OF_PROCESSES).get(alarm.metric):
-        return await charts_of_quantity(visit, window, quantity, alarm.service, machine)
+        return await charts_of_quantity(visit, window, quantity, alarm.service, machine, marks)
     return []
 
 

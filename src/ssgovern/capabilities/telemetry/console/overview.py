@@ -1,4 +1,4 @@
-"""Telemetry's part of the first page, and the count of alarms in the menu.
+"""Telemetry's part of the first page, and the firing alarms in the menu and on a service's page.
 
 Invariant: if a source cannot be read, the headline says so instead of "All is well". Only a system
 without any collector is calm without figures.
@@ -11,10 +11,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
 
+from markupsafe import Markup
 from starlette.responses import Response
 
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.site import OverviewPart, Site
+from ssgovern.api.http.console.site import OverviewPart, ServicePanel, Site
 from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.changes.bodies import SystemChanges
@@ -34,7 +35,7 @@ from ssgovern.capabilities.telemetry.console.lookups import briefly, collector_f
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, visible_in
 from ssgovern.errors import SsGovernError
-from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 
 T = TypeVar("T")
@@ -61,7 +62,8 @@ class Troubles(NamedTuple):
 
 
 def add(site: Site) -> None:
-    """Add the part and the count to a console."""
+    """Add the part, the count and the panel to a console."""
+    site.service_panels["tm-alarmed"] = ServicePanel(partial(_alarms_of_service, site))
     site.overview_parts["tm-overview"] = partial(_part, site)
     site.on("GET", ALARM_COUNT, partial(_count, site))
 
@@ -78,6 +80,15 @@ async def _count(site: Site, call: ConsoleCall) -> Response:
     count = "?" if isinstance(found, SsGovernError) else len(loud)
     answer = {"count": count, "url": url(f"{HOME}/alarms", ns=loud and loud[0].namespace)}
     return Response(json.dumps(answer), media_type="application/json")
+
+
+async def _alarms_of_service(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
+    found = await _firing(site, call)
+    if isinstance(found, SsGovernError):
+        return Markup()  # The menu's count shows that the alarms are unknown.
+    own = [e for e in found if (e.namespace, e.service) == (key.namespace, key.service)]
+    words = AlarmWords(call.renderer.language)
+    return call.renderer.piece("telemetry_alarmed", own, words, _NAMED)
 
 
 async def _troubles(visits: Sequence[PageVisit]) -> Troubles:

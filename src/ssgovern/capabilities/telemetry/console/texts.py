@@ -104,6 +104,7 @@ _TEXTS: dict[str, tuple[str, str]] = {
         "请选择更长的时间范围，或去掉筛选条件。",
     ),
     "quiet": ("No calls since", "此后没有调用："),
+    "quiet_sampled": ("No sampled calls since", "此后没有被采样的调用："),
     "advice_waiting": (
         "Most of its time goes to a callee.",
         "它的耗时主要花在下游服务上。",

@@ -183,6 +183,10 @@ def test_a_message_leads_to_the_console_and_to_the_way_back() -> None:
     ]
     [unlinked] = draft_of("wecom", [EXPLAINED])._replace(console_url="").paragraphs()
     assert unlinked.endswith(f"undo: {CHANGE.undo_command}")
+    final = EXPLAINED.model_copy(
+        update={"recent_changes": [CHANGE.model_copy(update={"undo_command": ""})]}
+    )
+    assert f"published | see: {CONSOLE}/config/a" in draft_of("wecom", [final]).paragraphs()[0]
     [alert] = json.loads(messages.request_for(draft_of("alertmanager", [EXPLAINED])).body)
     assert alert["generatorURL"] == PAGE
 

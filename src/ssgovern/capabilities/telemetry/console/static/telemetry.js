@@ -80,6 +80,7 @@
       el.textContent = el.dataset.days === undefined ? minute(d) : `${day(d)} ${minute(d)}`;
     }
   }
+  let isTouch = false;
   function hideReading() {
     reading = null;
     document.querySelector(".tm-reading")?.remove();
@@ -103,6 +104,8 @@
       const line = box.appendChild(Object.assign(document.createElement("div"), { className: keys[i].className }));
       line.append(document.createElement("i"), `${keys[i].textContent} `, Object.assign(document.createElement("b"), { textContent: value }));
     });
+    // A tap shows the values, as hovering does, so the traces need a button.
+    if (isTouch && plot.dataset.traces) box.append(Object.assign(document.createElement("button"), { type: "button", textContent: plot.dataset.button }));
     plot.after(box);
     const frame = plot.getBoundingClientRect(), at = frame.x - plot.parentElement.getBoundingClientRect().x + frame.width * x / 100;
     box.style.left = `${x > 50 ? at - box.offsetWidth - 10 : at + 10}px`;
@@ -121,8 +124,10 @@
     if (pointerX !== undefined) readAt(plot, pointerX);
     else showReading(plot, JSON.parse(plot.dataset.readings).findIndex((row) => row[1] >= ms));
   }
-  document.addEventListener("pointermove", (e) => {
+  for (const type of ["pointerdown", "pointermove"]) document.addEventListener(type, (e) => {
+    if (e.target.closest?.(".tm-reading")) return;
     const plot = e.target.closest?.(".tm-plot");
+    isTouch = e.pointerType !== "mouse";
     if (plot) readAt(plot, e.clientX); else hideReading();
   });
   document.addEventListener("keydown", (e) => {

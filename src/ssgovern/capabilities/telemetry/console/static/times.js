@@ -65,6 +65,9 @@
     if (!band.isConnected) document.body.append(band);
   });
   document.addEventListener("pointerup", (e) => {
+    // Not `click`, which the tap that shows the button could send to it.
+    const reading = e.target.closest(".tm-reading");
+    if (reading) openTraces(reading.previousElementSibling, Number(reading.dataset.at));
     if (!drag) return;
     const [from, to] = [drag.x, e.clientX].map(timeAt).sort((a, b) => a - b);
     if (Math.abs(e.clientX - drag.x) >= DRAG_PX) {
