@@ -5,13 +5,17 @@ The item's lines are `SERVICE.failing = 10%` and `SERVICE.slow = 30s`, where `*`
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.answers import CallFigures
+from ssgovern.text import decode_text
 
 ITEM = "@ssg-all/ssg-health.properties"
 _FAULTS_MAX = 3
+_PORT = re.compile(r"(?<!\\):(?=[0-9]+\.(?:failing|slow)\b)")
+"""The colon of a database's address, at which the format of properties would end the key."""
 
 
 class CallBounds(NamedTuple):
@@ -41,15 +45,22 @@ class NamespaceBounds(NamedTuple):
         return self.by_service.get(service) or self.by_service.get("*") or CallBounds()
 
 
-def read_bounds(text: str) -> NamespaceBounds:
+def read_bounds(content: bytes) -> NamespaceBounds:
     """Parse the item. A wrong line is ignored, and named in `fault`."""
     # Imported here, so that a node does not have to load the rule language at startup.
     from ssgovern.capabilities.configuration.sdk.properties import properties_documents
+    from ssgovern.capabilities.configuration.sdk.tree import ParseError
     from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration, share
 
+    try:
+        documents = properties_documents(_PORT.sub(r"\\:", decode_text(content)))
+    except UnicodeDecodeError:
+        return NamespaceBounds(fault="save it as UTF-8")
+    except ParseError as error:
+        return NamespaceBounds(fault=str(error))
     found: dict[str, CallBounds] = {}
     faults = []
-    lines = {key: value for each in properties_documents(text) for key, value in each.items()}
+    lines = {key: value for each in documents for key, value in each.items()}
     for key in sorted(lines, key=lambda each: not each.startswith("*.")):
         service, _, name = key.rpartition(".")
         before = NamespaceBounds(found).of(service)

@@ -63,7 +63,7 @@ async def bounds_of(call: ConsoleCall, namespace: str) -> NamespaceBounds:
             return NamespaceBounds()
         if content is None or len(content) > _BOUNDS_BYTES_MAX:
             return NamespaceBounds(fault=f"it is secret, or exceeds {_BOUNDS_BYTES_MAX} bytes")
-        return read_bounds(content.decode(errors="replace"))
+        return read_bounds(content)
 
     found = await briefly(call, ("bounds", namespace), ask)
     return NamespaceBounds(fault=found.message) if isinstance(found, SsGovernError) else found
