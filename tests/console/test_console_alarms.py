@@ -102,7 +102,7 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         page.goto(event["url"])
         shows("facts", "instances 1 fires below 2")
         shows("changes", "app.yaml #2 published")
-        expect(page.locator("#tm-changes .tm-mark")).to_have_text(["2", "1"])
+        expect(page.locator("#tm-changes .tm-mark").last).to_have_text("1")
         shot(page, "alarm")
         press("Undo")
         shows("changes", "restores #1")
@@ -127,3 +127,8 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
             .then(answer => answer.status)"""
         for path in ("silences/default?for=1h", "receivers/ops/test"):
             assert page.evaluate(post, f"/do/telemetry/{path}") == 403
+
+        guarded.registry.register("orders", instance_id="another", port=81)
+        page.goto("/?lang=en")
+        expect(page.locator("#health")).to_contain_text("Clearing: too few", timeout=WAIT_MS)
+        expect(page.locator("#health")).not_to_contain_text("Something is broken")

@@ -30,6 +30,9 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 T = TypeVar("T")
 
+STILL_WAITING = "still waiting for the nodes to respond"
+"""The message of a query that is slow, but has not failed."""
+
 _TIMEOUT_S = limits.CONSOLE_TIMEOUT_MS / 1000.0
 _FRESH_S = limits.CONSOLE_PERIOD_MS / 1000.0 * 0.6
 
@@ -232,7 +235,7 @@ class QueryCache:
                         cached.answer = error
                     cached.answered_s = loop.time()
         except TimeoutError:
-            return UnavailableError("still waiting for the nodes to respond")
+            return UnavailableError(STILL_WAITING)
         # The cast is safe, because all queries with the same key have the same result type.
         return cast("T | SsGovernError", cached.answer)
 

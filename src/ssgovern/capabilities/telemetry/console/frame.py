@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from markupsafe import Markup
 
 from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.query_cache import STILL_WAITING
 from ssgovern.api.http.console.rendering import View, wrapped
 from ssgovern.api.http.console.site import Page, Site
 from ssgovern.capabilities.telemetry import limits
@@ -198,10 +199,11 @@ class TelemetryPage(NamedTuple):
         if not isinstance(found, SsGovernError):
             return found
         fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
+        is_slow = found.message == STILL_WAITING
         # Keep showing the range selector, because a shorter range may succeed.
         visit = PageVisit(site, call, address)
         visit.window()
-        return await self._view_of(visit, call.renderer.piece("telemetry_fault", fault))
+        return await self._view_of(visit, call.renderer.piece("telemetry_fault", fault, is_slow))
 
     async def _view_of(self, visit: PageVisit, notice: Markup) -> View:
         visit.show("namespaces", "namespaces", (await visit.collectors()).namespaces)

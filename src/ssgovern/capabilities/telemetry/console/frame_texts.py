@@ -56,6 +56,7 @@ TEXTS = {
         "此处未检查以下命名空间的调用和变更：{names}",
     ),
     "telemetry_why_firing": ("Firing: {names}", "告警触发：{names}"),
+    "telemetry_why_clearing": ("Clearing: {names}", "告警恢复中：{names}"),
     "telemetry_why_failing": ("Failing: {names}", "出错：{names}"),
     "telemetry_why_slow": ("Slow: {names}", "缓慢：{names}"),
     "telemetry_why_unknown_alarms": ("Alarms could not be read: {names}", "无法读取告警：{names}"),

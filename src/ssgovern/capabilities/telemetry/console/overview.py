@@ -159,12 +159,13 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
         troubles = Troubles([], [renderer.fault(troubles)] * has_collector)
     if isinstance(changes, SsGovernError):
         changes = SystemChanges(changes=[], missing=[renderer.fault(changes)])
-    is_critical = any(each.level == "critical" and not each.silenced for each in alarms)
-    reason(
-        bad if is_critical else notes,
-        "firing",
-        [f"{e.name} ({_named(e.namespace, e.service)})" for e in alarms],
-    )
+    met = [each for each in alarms if each.phase != "clearing"]
+    is_critical = any(each.level == "critical" and not each.silenced for each in met)
+    for into, key, some in (
+        (bad if is_critical else notes, "firing", met),
+        (notes, "clearing", [each for each in alarms if each.phase == "clearing"]),
+    ):
+        reason(into, key, [f"{e.name} ({_named(e.namespace, e.service)})" for e in some])
     for into, condition in ((bad, "failing"), (notes, "slow")):
         names = [
             _named(e.at.namespace, e.service.calls.service)

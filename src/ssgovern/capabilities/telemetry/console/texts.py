@@ -26,6 +26,7 @@ _TEXTS: dict[str, tuple[str, str]] = {
         "数据不完整：缺少 {id} 的数据。",
     ),
     "fault": ("No data can be shown", "暂时无法显示数据"),
+    "loading": ("Loading…", "加载中……"),
     "fault_text": ("This page keeps trying.", "本页会自动重试。"),
     "no_collector": ("No collector is running", "没有运行中的采集器"),
     "no_collector_text": (
