@@ -6,6 +6,7 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.DoubleSupplier;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.DefaultResponse;
 import org.springframework.cloud.client.loadbalancer.EmptyResponse;
@@ -15,6 +16,9 @@ import org.springframework.cloud.client.loadbalancer.RequestDataContext;
 import org.springframework.cloud.client.loadbalancer.Response;
 import org.springframework.cloud.client.loadbalancer.RetryableRequestContext;
 import org.springframework.cloud.loadbalancer.core.ReactorServiceInstanceLoadBalancer;
+import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
 import reactor.core.publisher.Mono;
 import reactor.core.scheduler.Schedulers;
@@ -107,5 +111,15 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
     List<String> found = new ArrayList<>();
     headers.forEach((key, values) -> found.addAll(key.equalsIgnoreCase(name) ? values : List.of()));
     return found;
+  }
+
+  /** Spring builds a child context from this for each called service. */
+  static class PerService {
+    @Bean
+    @ConditionalOnMissingBean
+    ReactorServiceInstanceLoadBalancer ssGovernBalancer(
+        Environment environment, Follower follower, SwitchAnswers answers) {
+      return new Balancer(LoadBalancerClientFactory.getName(environment), follower, answers);
+    }
   }
 }

@@ -12,8 +12,6 @@ import org.springframework.boot.context.properties.EnableConfigurationProperties
 import org.springframework.boot.ssl.SslBundles;
 import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
 import org.springframework.cloud.loadbalancer.annotation.LoadBalancerClients;
-import org.springframework.cloud.loadbalancer.core.ReactorServiceInstanceLoadBalancer;
-import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
@@ -30,7 +28,7 @@ import org.springframework.core.task.TaskDecorator;
 @ConditionalOnDiscoveryEnabled
 @ConditionalOnProperty(name = "ssgovern.enabled", matchIfMissing = true)
 @EnableConfigurationProperties(SsGovernProperties.class)
-@LoadBalancerClients(defaultConfiguration = SsGovernAutoConfiguration.PerService.class)
+@LoadBalancerClients(defaultConfiguration = Balancer.PerService.class)
 @Import({
   LibraryHooks.Servlets.class,
   LibraryHooks.WebFlux.class,
@@ -93,15 +91,5 @@ public class SsGovernAutoConfiguration {
 
   private static String or(String own, Environment environment, String property) {
     return Objects.requireNonNullElse(own, environment.getProperty(property, ""));
-  }
-
-  /** Spring builds a child context from this for each called service. */
-  static class PerService {
-    @Bean
-    @ConditionalOnMissingBean
-    ReactorServiceInstanceLoadBalancer ssGovernBalancer(
-        Environment environment, Follower follower, SwitchAnswers answers) {
-      return new Balancer(LoadBalancerClientFactory.getName(environment), follower, answers);
-    }
   }
 }
