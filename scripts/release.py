@@ -1,5 +1,7 @@
 """Build a release in dist/: wheels, source package, SBOM (CycloneDX), release notes, checksums.
 
+With Maven and a JDK, it also has the Spring starter.
+
 One wheel is pure Python. The others have the compiled hot path, one for each Linux architecture
 whose compiler is installed. The same commit and compilers give the same files, byte for byte.
 """
@@ -24,6 +26,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 ARCHITECTURES = ("x86_64", "aarch64")
+STARTER = "ss-govern-spring-boot-starter"
 GLIBC_MINOR = 17
 """The wheels run with glibc 2.17 and later."""
 
@@ -98,6 +101,19 @@ def build_compiled_wheel(source: Path, architecture: str, dist: Path) -> Path | 
     return wheel
 
 
+def build_starter(source: Path, dist: Path) -> None:
+    """Build the Spring starter's jar and POM, if Maven and a JDK are installed."""
+    if not (shutil.which("mvn") and shutil.which("javac")):
+        print("no Spring starter: mvn or javac is missing (Debian: maven, default-jdk-headless)")
+        return
+    run("mvn", "-q", "-B", "-f", source / "java", "-Dmaven.test.skip", "package")
+    name = f"{STARTER}-{re.sub('[.]dev.*', '-SNAPSHOT', version())}"
+    if not (jar := source / f"java/target/{name}.jar").exists():
+        sys.exit(f"Maven built no {jar.name}: set this version in java/pom.xml")
+    shutil.copy(jar, dist)
+    shutil.copy(source / "java/pom.xml", dist / f"{name}.pom")
+
+
 def list_contents(wheel: Path, environment: Path, target: Path) -> None:
     """Install the node with the locked versions, and write the SBOM of that environment."""
     venv.create(environment, clear=True)
@@ -126,7 +142,7 @@ def main() -> None:
         check_committed()
     dist, name = options.dist.resolve(), f"ss_govern-{version()}"
     dist.mkdir(parents=True, exist_ok=True)
-    for old in (*dist.glob("ss_govern-*"), *dist.glob("SHA256SUMS")):
+    for old in (*dist.glob("ss_govern-*"), *dist.glob(f"{STARTER}-*"), *dist.glob("SHA256SUMS")):
         old.unlink()
 
     # The wheels are built from the source package, which proves that package complete.
@@ -143,12 +159,13 @@ def main() -> None:
         compiled = {
             each: build_compiled_wheel(Path(scratch, name), each, dist) for each in ARCHITECTURES
         }
+        build_starter(Path(scratch, name), dist)
         list_contents(
             compiled.get(platform.machine()) or dist / f"{name}-py3-none-any.whl",
             options.environment or Path(scratch, "environment"),
             dist / f"{name}.cdx.json",
         )
-    files = sorted(dist.glob(f"{name}*"))
+    files = sorted([*dist.glob(f"{name}*"), *dist.glob(f"{STARTER}-*")])
     sums = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in files]
     (dist / "SHA256SUMS").write_text("".join(sums))
     for file in (*files, dist / "SHA256SUMS"):

@@ -78,10 +78,21 @@ collection() {
     stage "tests: collection" quietly "$bin/pytest" -q --collect-only
 }
 
+starter() {
+    local title="Spring starter: javac without warnings, Checkstyle, JUnit"
+    if [ "${CI:-}" != true ] && ! { command -v javac && command -v mvn; } >/dev/null; then
+        echo "==> SKIPPED, because javac or mvn is missing: $title"
+        return
+    fi
+    stage "$title" quietly env MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1" \
+        mvn -q -B -f java checkstyle:check test
+}
+
 before_tests() {
     other_lint
     collection
     sanitizers
+    starter
 }
 
 pure_python() {
@@ -131,12 +142,13 @@ case ${1:-all} in
     lint) lint ;;
     check) lint; TEST_SAMPLE=1 fast ;;
     oldest) oldest ;;
+    starter) starter ;;
     all)
         # Without its cache mypy takes most of a minute, on one core.
         concurrently before_tests types
         fast
         concurrently real_time simulations
         ;;
-    *) echo "usage: $0 lint|check|oldest|all" >&2; exit 2 ;;
+    *) echo "usage: $0 lint|check|oldest|starter|all" >&2; exit 2 ;;
 esac
 echo "==> all passed, $((SECONDS - began)) s"

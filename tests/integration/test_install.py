@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,7 @@ import ssgovern
 pytestmark = pytest.mark.timeout(900)
 
 ROOT = Path(__file__).parents[2]
+STARTER_VERSION = re.sub("[.]dev.*", "-SNAPSHOT", ssgovern.__version__)
 NAME = f"ss_govern-{ssgovern.__version__}"
 
 PROGRAM = """
@@ -114,7 +116,10 @@ def test_a_release_has_all_its_files(released: Released) -> None:
     sums = (released.dist / "SHA256SUMS").read_text().splitlines()
     listed = dict(reversed(line.split("  ")) for line in sums)
     compiled = [name for name in listed if name.startswith(f"{NAME}-cp311-abi3-manylinux_2_17_")]
+    starter = f"ss-govern-spring-boot-starter-{STARTER_VERSION}"
+    has_java = bool(shutil.which("mvn") and shutil.which("javac"))
     assert sorted(listed.keys() - compiled) == [
+        *[f"{starter}.jar", f"{starter}.pom"] * has_java,
         f"{NAME}-py3-none-any.whl",
         f"{NAME}.cdx.json",
         f"{NAME}.changes.md",
@@ -128,6 +133,17 @@ def test_a_release_has_all_its_files(released: Released) -> None:
     assert {"protobuf", "uvicorn", "cryptography"} <= names
     assert not {"pytest", "mypy", "pip"} & names
     assert "- " in (released.dist / f"{NAME}.changes.md").read_text()
+
+
+@pytest.mark.parametrize(
+    "path", ["java/pom.xml", "examples/spring/pom.xml", "docs/spring.md", "docs/spring.zh-CN.md"]
+)
+def test_the_spring_starter_has_the_version_of_the_release(path: str) -> None:
+    """Users copy the dependency from these files."""
+    named = re.findall(
+        "ss-govern-spring-boot-starter</.*\\s*<version>(.*)<", (ROOT / path).read_text()
+    )
+    assert named == [STARTER_VERSION]
 
 
 def test_the_source_package_is_the_whole_project(released: Released) -> None:
