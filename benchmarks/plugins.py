@@ -36,6 +36,7 @@ from benchmarks import (
     nacos_cases,
     protocol_cases,
     rule_cases,
+    seata_cases,
     spring_cases,
     telemetry_cases,
     transaction_cases,
@@ -81,6 +82,7 @@ NODE = Section(
         *telemetry_cases.CASES,
         *log_cases.CASES,
         *transaction_cases.CASES,
+        *seata_cases.CASES,
     ],
     [OurNode(), Etcd(), ZooKeeper()],
 )
