@@ -1,0 +1,68 @@
+"""The first saga of docs/transactions.md works as written."""
+
+from __future__ import annotations
+
+import os
+import re
+import sqlite3
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from processes import NodeProcess
+from waiting import wait_until
+
+import ssgovern
+
+DOCS = Path(__file__).parents[2] / "docs"
+
+
+def blocks(page: str) -> list[str]:
+    return re.findall(r"^```\w*\n(.*?)^```", (DOCS / page).read_text("utf-8"), re.M | re.S)
+
+
+def test_both_languages_show_the_same() -> None:
+    assert blocks("transactions.md") == blocks("transactions.zh-CN.md")
+
+
+def test_the_first_saga(tmp_path: Path) -> None:
+    """The commands print what their comments say, and a saga survives both programs."""
+    services, order, commands, *_ = blocks("transactions.md")
+    (tmp_path / "services.py").write_text(services)
+    (tmp_path / "order.py").write_text(order)
+    node = NodeProcess(tmp_path / "node", "--http-port", "0")
+    environ = {**os.environ, "SS_GOVERN_SERVER": node.address}
+
+    @contextmanager
+    def python(*arguments: str) -> Iterator[subprocess.Popen[str]]:
+        with subprocess.Popen(
+            [sys.executable, *arguments], cwd=tmp_path, env=environ, stdout=subprocess.PIPE, text=True
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def balance(name: str) -> int:
+        with closing(sqlite3.connect(tmp_path / f"{name}.db")) as db:
+            return db.execute("select balance from account").fetchone()[0]
+
+    node.start()
+    try:
+        with ssgovern.blocking.connect(node.address, timeout=60) as registry:
+            registry.wait_connected()
+            with python("services.py"):
+                for line in commands.splitlines()[2:]:
+                    command, _, printed = line.partition("# ")
+                    with python(*command.split()[1:]) as process:
+                        assert process.communicate(timeout=100)[0].strip() == printed
+            assert (balance("stock"), balance("money")) == (8, 40)
+            with python("order.py", "3", "1"):
+                wait_until(lambda: registry.transaction_outcome("order-3").state == "open")
+            with python("services.py"):
+                assert registry.transaction_outcome("order-3", wait=100).committed
+            assert (balance("stock"), balance("money")) == (7, 10)
+    finally:
+        node.kill()
