@@ -1,8 +1,10 @@
-"""The coordinator of one node: what open transactions cost, and that ended ones cost nothing."""
+"""The coordinator of one node: sagas beside DTM, and what open and ended transactions cost."""
 
 import asyncio
+import json
 import os
 import signal
+import statistics
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -12,7 +14,9 @@ from benchmarks.bench import OURS, Bench, Case
 from benchmarks.contender import HOST, free_port, running
 from benchmarks.cpu import resident_bytes, scheduled_s
 from benchmarks.load import LoadError
-from benchmarks.report import Figure, Result, Unit
+from benchmarks.peers import dtm
+from benchmarks.report import Figure, NotMeasured, Result, Unit
+from benchmarks.saga_load import AT_ONCE
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.runtime.tasks import cancelled
@@ -105,4 +109,36 @@ async def open_transactions(bench: Bench) -> list[Result]:
     ]
 
 
-CASES = [Case("open-transactions", open_transactions)]
+async def _sagas_a_second(bench: Bench, name: str) -> float:
+    times = (1.0, 2.0) if bench.quick else (3.0, 10.0)
+    settings = [str(bench.directory / "sagas"), [*bench.server_cores], [*bench.load_cores], *times]
+    load = await asyncio.create_subprocess_exec(
+        *("unshare", "--net", "--map-root-user", sys.executable, "-m", "benchmarks.saga_load"),
+        *(name, json.dumps(settings)),
+        stdout=asyncio.subprocess.PIPE,
+    )
+    output, _ = await load.communicate()
+    if load.returncode:
+        raise LoadError(f"the sagas of {name} failed; they need `unshare` and `ip`")
+    return float(output)
+
+
+async def sagas(bench: Bench) -> list[Result]:
+    """Run sagas of three empty steps to their commit, through the SDK and through DTM."""
+    why_not = dtm.absent()
+    rates: dict[str, list[float]] = {OURS: []} if why_not else {OURS: [], dtm.NAME: []}
+    for _ in range(bench.rounds):
+        for name, found in rates.items():
+            bench.say(f"sagas: {name}")
+            found.append(await _sagas_a_second(bench, name))
+    medians = {name: statistics.median(found) for name, found in rates.items()}
+    figures: dict[str, Figure | NotMeasured] = {
+        name: Figure(medians[name], "/s", min(found), max(found)) for name, found in rates.items()
+    }
+    figures.setdefault(dtm.NAME, NotMeasured(why_not or ""))
+    met = None if why_not else medians[OURS] >= 2 * medians[dtm.NAME]
+    what = f"Transactions: sagas of three empty steps, {AT_ONCE} at once, all durable"
+    return [Result(what, figures, wanted="≥ 2 × DTM", met=met)]
+
+
+CASES = [Case("sagas", sagas), Case("open-transactions", open_transactions)]
