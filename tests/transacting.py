@@ -13,6 +13,7 @@ from ssgovern.runtime.tasks import cancelled
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 DATABASE = "jdbc:postgresql://db/bank"
+XID = "10.0.0.7:8091:3771234567890123456"
 WEEK_S = 7 * 86_400
 
 

@@ -229,6 +229,10 @@ def test_unusable_connections_are_named(empty: Any) -> None:
     with closing(database.connect(autocommit=False)) as db:
         db.execute("select 1")
         rejected(db, "inside a transaction")
+    url = database.url.replace(":", "+psycopg:", 1)
+    engine = sqlalchemy.create_engine(url, isolation_level="AUTOCOMMIT")
+    rejected(Session(engine), "AUTOCOMMIT has no transactions")
+    engine.dispose()
     database.run("create user guest")
     with closing(replace(database, user="guest").connect()) as db:
         rejected(db, "run as its owner: create table", RuntimeError)

@@ -38,7 +38,11 @@ def test_the_first_saga(tmp_path: Path) -> None:
     @contextmanager
     def python(*arguments: str) -> Iterator[subprocess.Popen[str]]:
         with subprocess.Popen(
-            [sys.executable, *arguments], cwd=tmp_path, env=environ, stdout=subprocess.PIPE, text=True
+            [sys.executable, *arguments],
+            cwd=tmp_path,
+            env=environ,
+            stdout=subprocess.PIPE,
+            text=True,
         ) as process:
             try:
                 yield process

@@ -20,6 +20,7 @@ import pytest
 from callees import FACES, HttpCallee, RpcCallee, Scene, publish_rules
 from certificates import Papers, node_certificate
 from processes import free_port
+from transacting import XID
 from waiting import wait_until
 
 import ssgovern
@@ -27,6 +28,7 @@ from ssgovern.capabilities.rules.hooks.rpc import blocking_channel
 from ssgovern.capabilities.rules.sdk.call import FAIR_ATTEMPT_S
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monotonic_s
 from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.capabilities.transactions.sdk.context import inside
 
 HTTP = [name for name in FACES if "grpc" not in name]
 ASYNCHRONOUS = ["httpx", "httpx2", "aiohttp", "grpc"]
@@ -56,7 +58,7 @@ def test_calls_are_spread_routed_and_counted(scene: Scene) -> None:
     scene.rules(call=f"{{{IN_TURN}}}", route="{match: {headers: {x-user: qa}}, to: {version: v2}}")
     scene.governor.identify("web")
     assert Counter(scene.call()[1] for _ in range(4)) == {b"v1": 2, b"v2": 2}
-    with ssgovern.lane("gray"):
+    with ssgovern.lane("gray"), inside(XID):
         for _ in range(3):
             assert scene.call("/post", {"x-user": "qa", "ssg-caller": "x"}, b"17") == (200, b"v2")
 
@@ -65,7 +67,8 @@ def test_calls_are_spread_routed_and_counted(scene: Scene) -> None:
     assert (seen.headers["ssg-caller"], seen.headers["baggage"]) == ("web", "ssg.lane=gray")
     assert len(seen.headers["traceparent"]) == 55
     assert scene.face.is_rpc or seen.headers["host"] == scene.service
-    assert "baggage" not in old.seen[0].headers
+    assert seen.headers["tx_xid"] == seen.headers["tx-xid"] == XID
+    assert not {"baggage", "tx_xid"} & set(old.seen[0].headers)
     counted = scene.governor.counts.drain()
     assert {(each.caller, each.callee, each.status_class) for each in counted} == {
         ("web", scene.service, 2)
@@ -76,10 +79,10 @@ def test_calls_are_spread_routed_and_counted(scene: Scene) -> None:
 def test_other_hosts_are_untouched(scene: Scene) -> None:
     """A host that is no service gets none of our headers and no retry, but is counted."""
     other = scene.callee("other", 503, is_registered=False)
-    with ssgovern.lane("gray"):
+    with ssgovern.lane("gray"), inside(XID):
         assert scene.face.call(f"127.0.0.1:{other.port}") == (503, b"other")
     [seen] = other.seen
-    assert not {"traceparent", "baggage", "ssg-caller"} & set(seen.headers)
+    assert not {"traceparent", "baggage", "ssg-caller", "tx_xid", "tx-xid"} & set(seen.headers)
     wait_until(lambda: [each.status_class for each in scene.governor.counts.drain()] == [5])
 
 
@@ -302,9 +305,11 @@ def test_a_mirror_gets_a_copy(scene: Scene) -> None:
     """A mirror receives the whole request, and its hanging does not delay the call."""
     _, mirror = scene.callee("v1"), scene.callee("v2", "hang")
     scene.rules(route="{to: {version: v1}, mirror: {to: {version: v2}}}")
-    assert scene.call("/post", {"x-user": "7"}, b"17") == (200, b"v1")
+    with inside(XID):
+        assert scene.call("/post", {"x-user": "7"}, b"17") == (200, b"v1")
     wait_until(lambda: bool(mirror.seen))
     [seen] = mirror.seen
+    assert not {"tx_xid", "tx-xid"} & set(seen.headers)
     assert (seen.body, seen.headers["x-user"], seen.headers["ssg-mirror"]) == (b"17", "7", "1")
 
 

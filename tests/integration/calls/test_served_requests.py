@@ -23,6 +23,7 @@ from fastapi.responses import StreamingResponse
 from starlette.applications import Starlette
 from starlette.responses import Response
 from starlette.routing import Mount, Route
+from transacting import XID
 from waiting import until, wait_until
 
 import ssgovern
@@ -34,6 +35,7 @@ CARRIED = {
     "baggage": "a=1,ssg.lane=gray",
     "ssg-caller": "web",
     "ssg-timeout": "50000",
+    "tx_xid": XID,
 }
 ONE_AT_A_TIME = "{concurrency: 1, answer: {status: 429, body: full}}"
 Registry = ssgovern.blocking.Registry
@@ -78,7 +80,7 @@ def assert_carried(stock: HttpCallee, service: str, paths: set[str], unbound: se
     for seen in stock.seen:
         headers = seen.headers
         assert (headers["traceparent"][3:35], headers["ssg-caller"]) == (TRACE, service), seen
-        assert headers["baggage"] == "ssg.lane=gray,a=1", seen
+        assert (headers["baggage"], headers["tx_xid"]) == ("ssg.lane=gray,a=1", XID), seen
         assert ("ssg-timeout" not in headers) == (seen.path[1:] in unbound), seen
         assert int(headers.get("ssg-timeout", 0)) < 50000
 

@@ -10,13 +10,18 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from call_cores import Ruled
 from nodes import config_of, run_world, serving
-from transacting import coordinator_of
+from transacting import XID, coordinator_of
 from waiting import now, until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
+from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext
+from ssgovern.capabilities.rules.sdk.counts import CallSpan
+from ssgovern.capabilities.telemetry.sdk.messages import add_span
 from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.wire.pb.telemetry_pb2 import TelemetryReport
 
 
 class Shop:
@@ -253,3 +258,37 @@ async def test_mistakes_are_named(shop: Shop) -> None:
         shop.stock.do(shop.obey)
     with pytest.raises(InvalidArgumentError, match="no `check` handler"):
         shop.registry.resource("other").message("a", [("stock", 1)], shop.db)
+
+
+@in_a_shop
+async def test_a_saga_and_its_trace_name_each_other(shop: Shop) -> None:
+    """The request's span names the saga, and its steps continue the request's trace."""
+    ruled, spans, traces = Ruled(), list[CallSpan](), []
+    ruled.counts.span_sink = spans.append
+    admission = ruled.admit(traceparent=f"00-{'a' * 32}-{'b' * 16}-01")
+    token = CURRENT.set(admission.context)
+
+    @shop.registry.resource("traced").do
+    async def _(step: Step) -> None:
+        traces.append(ssgovern.current_trace_id())
+
+    await shop.registry.saga("order-1", [("traced", 1)])
+    CURRENT.reset(token)
+    admission.end(200)
+    await shop.registry.saga("order-2", [("traced", 1)])
+    add_span(report := TelemetryReport(), *spans)
+    assert (traces, report.spans[0].attributes["transaction.id"]) == (["a" * 32, ""], "order-1")
+
+
+@pytest.mark.parametrize(
+    ("headers", "xid"),
+    [
+        ({"tx-xid": XID}, XID),
+        ({"tx_xid": f"{XID},{XID}"}, XID),
+        ({"tx_xid": "order-1"}, ""),
+        ({"tx_xid": f"a\r\nb: {XID}"}, ""),
+        ({"tx_xid": "x" * 200 + XID}, ""),
+    ],
+)
+def test_only_an_xid_is_accepted_from_a_request(headers: dict[str, str], xid: str) -> None:
+    assert CallContext(None, headers, 0.0, 0).xid == xid

@@ -110,6 +110,7 @@ class CallContext:
         "_span",
         "attempt",
         "baggage",
+        "began",
         "calls",
         "deadline",
         "identity",
@@ -151,8 +152,8 @@ class CallContext:
         """
         self.thread = 0
         """The thread that received the request, if that has a deadline."""
-        self.xid = ""
-        """The distributed transaction that branches join."""
+        self.xid = self.began = ""
+        """The transaction that branches join, and the last one that the request began."""
         if "tx_xid" in carried or "tx-xid" in carried:
             # A WSGI server may join the two spellings with a comma.
             text = (carried.get("tx_xid") or carried.get("tx-xid", "")).partition(",")[0].strip()

@@ -112,6 +112,7 @@ class CallSpan(NamedTuple):
     """Unix time."""
     duration_s: float
     kept: str
+    transaction: str = ""
 
 
 class CallCounts:

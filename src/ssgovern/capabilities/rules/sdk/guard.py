@@ -231,5 +231,6 @@ class Admission(LimitedRequest):
             started_s=self._started_s + wall_ahead_s,
             duration_s=duration_s,
             kept=kept or RELATED,
+            transaction=context.began or context.xid,
         )
         sink(span)

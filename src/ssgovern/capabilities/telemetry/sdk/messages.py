@@ -119,6 +119,7 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
         "ssg.rule": span.rule,
         "ssg.attempts": str(span.attempts) if span.attempts > 1 else "",
         "ssg.kept": span.kept,
+        "transaction.id": span.transaction,
     }
     has_failed = not 0 < span.status < 500 or (bool(span.error) and not is_incoming)
     report.spans.add(

@@ -47,7 +47,9 @@ def traceparent() -> str:
 
 
 def mark_span(transaction_id: str) -> None:
-    """Name a transaction in OpenTelemetry's current span, so that the console links the two."""
+    """Name a transaction in the request's span, so that the console links the two."""
+    if (context := CURRENT.get()).identity is not None:
+        context.began = transaction_id
     if opentelemetry_parent() is not None:
         span = sys.modules["opentelemetry.trace"].get_current_span()
         span.set_attribute("transaction.id", transaction_id)

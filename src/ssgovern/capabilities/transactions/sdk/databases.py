@@ -134,7 +134,20 @@ class _SqlAlchemy(LocalDatabase):
         return bool(self._connection.in_transaction())
 
     async def begin(self) -> None:
-        await resolved(self._connection.begin())
+        db = self._connection
+        await resolved(db.begin())
+        if self.dialect == SQLITE:
+            # SQLAlchemy's recipe for SQLite turns autocommit on, and sends `begin` itself.
+            return
+        connection = await resolved(db.connection()) if hasattr(db, "get_bind") else db
+        connection = getattr(connection, "sync_connection", connection)
+        # SQLAlchemy can tell from version 2.0.43.
+        detect = getattr(connection.dialect, "detect_autocommit_setting", None)
+        if detect is not None and detect(connection.connection.dbapi_connection):
+            await self.end(commit=False)
+            raise InvalidArgumentError(
+                "the isolation level AUTOCOMMIT has no transactions: choose another", field="db"
+            )
 
     async def run(self, statement: str, *values: object) -> SqlResult:
         text = sys.modules["sqlalchemy"].text(_numbered(statement, ":p"))
