@@ -31,7 +31,7 @@ def absent() -> str | None:
     if not (_BUILT / "schema.sql").exists():
         shutil.copytree(Path(__file__).with_name("dtm_server"), _BUILT, dirs_exist_ok=True)
         try:
-            _go("build", "-mod=mod", "-o", "dtm", _MODULE)
+            _go("build", "-mod=mod", "-o", "dtm", ".")
             source = Path(_go("list", "-m", "-f", "{{.Dir}}", _MODULE))
         except subprocess.CalledProcessError as error:
             return f"it does not build: {error.stderr[-300:]}"
