@@ -113,6 +113,8 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         self.path = url.path
         body: object = request.body
         self.replayable = type(body) is bytes or isinstance(body, aiohttp.BytesPayload)
+        self._own_headers = request.headers
+        """The caller's headers. During an attempt, the request has those of the attempt."""
 
     def header(self, name: str, /) -> str | None:
         values = self._request.headers.getall(name, None)
@@ -178,7 +180,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
 
     async def send_copy(self, upstream: Upstream, headers: HeaderPairs) -> None:
         request, url = self._request, self._url
-        merged = request.headers.copy()
+        merged = self._own_headers.copy()
         merged.update(headers)
         for name in ("content-length", "transfer-encoding"):
             merged.popall(name, None)
