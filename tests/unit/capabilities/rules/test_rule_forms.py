@@ -199,3 +199,9 @@ def test_clients_that_do_not_obey_come_first() -> None:
     clients = [follower(2, "limit", "shared"), follower(1, "limit", "shared"), follower(2, "limit")]
     found = [each[1:] for each in follower_rows(clients, [stored])]
     assert found == [([], ["shared"]), (["a.limit"], []), ([], [])]
+
+
+def test_full_width_amounts_are_read_as_amounts() -> None:
+    """A Chinese input method types `５％`, while advice keeps its own punctuation."""
+    rule = forms.filled(forms.FORMS["alarm"], {}, {"above": "５％", "hint": "先看：日志"})
+    assert (rule["when"], rule["hint"]) == ({"above": "5%"}, "先看：日志")

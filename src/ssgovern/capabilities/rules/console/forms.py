@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import unicodedata
 from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 
@@ -24,6 +25,9 @@ FIELD_CHARS_MAX = 2_000
 VERSIONS_MAX = 12
 """The canary form shows a slider for each running version, up to this many versions."""
 _COMMA = re.compile("[,，、]")
+_AMOUNTS = {"rate", "burst", "concurrency", "status", "share"}
+_AMOUNTS |= {"above", "below", "least", "over", "for", "remind"}
+"""The fields in which a Chinese input method's full-width `５％` means `5%`."""
 
 
 class RuleField(NamedTuple):
@@ -151,6 +155,8 @@ def _spelled_out(rule: Plain) -> Plain:
 def _value(field: RuleField, given: str) -> Any:
     if len(given) > FIELD_CHARS_MAX:
         raise InvalidArgumentError(f"{field.name}: at most {FIELD_CHARS_MAX} characters")
+    if field.name in _AMOUNTS:
+        given = unicodedata.normalize("NFKC", given)
     parts = [each.strip() for each in _COMMA.split(given) if each.strip()]
     match field.type:
         case "flag":
