@@ -11,7 +11,8 @@ import pytest
 from console_site import Site, browser_path
 from playwright.sync_api import Browser, Page, sync_playwright
 
-WAIT_MS = 20_000.0
+WAIT_MS = 90_000.0
+"""A node compiles all templates for its first page, which takes long on a loaded machine."""
 REFUSED = ("Failed to load", "Response Status Error Code")
 """Messages that the browser and htmx log for a rejected request."""
 

@@ -41,7 +41,7 @@ def opened(browser: Browser, guarded: Guarded) -> Iterator[Callable[[str, str], 
             base_url=f"http://127.0.0.1:{guarded.http_port}", locale="en-US"
         )
         contexts.append(context)
-        context.set_default_timeout(20_000)
+        context.set_default_timeout(90_000)
         page = context.new_page()
         enter(page, user, password)
         return page

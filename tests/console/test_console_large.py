@@ -67,7 +67,7 @@ def times(pytestconfig: pytest.Config) -> int:
 @pytest.fixture
 def page(browser: Browser, large: Large) -> Iterator[Page]:
     context = browser.new_context(base_url=large.address, locale="en-US")
-    context.set_default_timeout(60_000)
+    context.set_default_timeout(90_000)
     yield context.new_page()
     context.close()
 

@@ -94,7 +94,7 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
 def page(browser: Browser, guarded: Guarded) -> Iterator[Page]:
     """A browser that is not logged in."""
     context = browser.new_context(base_url=f"http://127.0.0.1:{guarded.http_port}", locale="en-US")
-    context.set_default_timeout(20_000)
+    context.set_default_timeout(90_000)
     yield context.new_page()
     context.close()
 

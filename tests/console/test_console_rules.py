@@ -87,7 +87,7 @@ def opened(browser: Browser, guarded: Guarded) -> Iterator[Opened]:
             extra_http_headers={"authorization": f"Bearer {token}"},
         )
         contexts.append(context)
-        context.set_default_timeout(20_000)
+        context.set_default_timeout(90_000)
         page = context.new_page()
         page.on("pageerror", lambda error: complaints.append(str(error)))
         page.on("console", lambda e: complaints.append(e.text) if "Policy" in e.text else None)

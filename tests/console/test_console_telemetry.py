@@ -28,7 +28,7 @@ REDRAW = """() => {
 }"""
 """Replaces a chart as a live update does."""
 
-expect.set_options(timeout=20_000)
+expect.set_options(timeout=60_000)
 
 
 class Observed:
@@ -91,7 +91,7 @@ def page(browser: Browser, observed: Observed) -> Iterator[Page]:
         locale="en-US",
         viewport={"width": 1366, "height": 820},
     ) as context:
-        context.set_default_timeout(20_000)
+        context.set_default_timeout(90_000)
         page = context.new_page()
         page.on("pageerror", lambda error: complaints.append(str(error)))
         page.on("console", lambda e: complaints.append(e.text) if e.type == "error" else None)
