@@ -48,11 +48,11 @@ class BridgeProgress:
             moved = f"the instance is in {target} itself"
             detail = why_removed or (moved if change.has_moved else "its original is gone")
         fields = {"service": copy.service, "address": copy.instance.address}
-        self._change(action, target, fields, detail)
+        self.change(action, target, fields, detail)
 
     def item(self, action: str, group: str, name: str, detail: str, target: str) -> None:
         """Print a change to a configuration item."""
-        self._change(action, target, {"config": f"{group}/{name}"}, detail)
+        self.change(action, target, {"config": f"{group}/{name}"}, detail)
 
     def note(self, text: str) -> None:
         """Print a sentence about the bridge itself."""
@@ -74,7 +74,8 @@ class BridgeProgress:
         if self._problems.pop(subject, None) is not None and text:
             self.note(text)
 
-    def _change(self, action: str, target: str, fields: dict[str, str], detail: str) -> None:
+    def change(self, action: str, target: str, fields: dict[str, str], detail: str) -> None:
+        """Print a change to whatever `fields` names."""
         self.changes += 1
         if self._as_json:
             print_json(

@@ -135,7 +135,7 @@ async def run_bridge(
             raise BrokenPipeError from None
         raise
     except OldRegistryError as error:
-        return _fail(error, as_json=target.json)
+        return fail(error, as_json=target.json)
     finally:
         await end.http.close()
         await cluster_client.close()
@@ -192,7 +192,7 @@ async def repeat(step: Callable[[], Awaitable[object]], pause_s: float) -> NoRet
         await asyncio.sleep(pause_s)
 
 
-def _fail(error: OldRegistryError, *, as_json: bool) -> int:
+def fail(error: OldRegistryError, *, as_json: bool) -> int:
     """Print an error of the old registry, without the CLI's usual advice about ss-govern."""
     is_down = isinstance(error, OldRegistryDownError)
     if as_json:

@@ -1,0 +1,271 @@
+"""`ss-govern kubernetes`: its options, and the assembly of a sync."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+
+import click
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList
+from ssgovern.capabilities.kubernetes.credentials import find_access
+from ssgovern.capabilities.kubernetes.exporting import LABEL_VALUE, Exporter
+from ssgovern.capabilities.kubernetes.importing import ImportMirror
+from ssgovern.capabilities.kubernetes.objects import DEPLOYMENTS, labels_of, origin_of
+from ssgovern.capabilities.kubernetes.scaling import deployment_of
+from ssgovern.capabilities.kubernetes.syncing import (
+    EVERY_SERVICE,
+    Export,
+    KubeSource,
+    PersistentSide,
+    WatchedLists,
+)
+from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.capabilities.migrate.command import seconds_option
+from ssgovern.capabilities.migrate.progress import BridgeProgress
+from ssgovern.capabilities.migrate.running import fail, repeat
+from ssgovern.capabilities.migrate.sides.side import OldRegistryError, for_each
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.interrupt import until_stopped
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import counted
+from ssgovern.model import check_name
+from ssgovern.runtime.tasks import TaskGroup
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_TIMEOUT_S = 10.0
+_OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
+
+
+def _access_options(function: F) -> F:
+    function = click.option("--context", metavar="NAME", help="The kubeconfig's context.")(function)
+    return click.option(
+        "--kubeconfig", metavar="PATH", help="[default: as kubectl, or the pod's service account]"
+    )(function)
+
+
+def _names(_: click.Context, __: click.Parameter, given: str | tuple[str, ...] | None) -> object:
+    for name in (given,) if isinstance(given, str) else given or ():
+        if not _OBJECT_NAME.fullmatch(name):
+            raise click.BadParameter(f"{name!r} is no name in Kubernetes")
+    return given
+
+
+def _ports(_: click.Context, __: click.Parameter, given: tuple[str, ...]) -> dict[str, int]:
+    ports: dict[str, int] = {}
+    for each in given:
+        found = re.fullmatch(r"([^=]+)(?:=([0-9]{1,5}))?", each)
+        if found is None or not 0 < (port := int(found[2] or 80)) <= 65535:
+            raise click.BadParameter(f"{each!r} is neither PATTERN nor PATTERN=PORT")
+        ports.setdefault(found[1], port)
+    return ports
+
+
+@asynccontextmanager
+async def _opened(
+    kubeconfig: str | None, context: str | None, timeout_s: float, *, as_json: bool = False
+) -> AsyncIterator[KubeApi]:
+    api = KubeApi(find_access(kubeconfig, context), timeout_s)
+    try:
+        yield api
+    except OldRegistryError as error:
+        raise SystemExit(fail(error, as_json=as_json)) from None
+    finally:
+        await api.close()
+
+
+@click.group()
+def kubernetes() -> None:
+    """Import and export Kubernetes Services, and scale Deployments for rollouts.
+
+    \b
+    Examples:
+      ss-govern kubernetes sync --name east --import-from shop --export 'legacy-*'
+      ss-govern rollout start orders --to v2 --exec 'ss-govern kubernetes scale'
+    """
+
+
+@kubernetes.command()
+@click.option("--name", required=True, help="Marks the copies; unique among all syncs.")
+@click.option(
+    "--import-from",
+    multiple=True,
+    metavar="NAMESPACE",
+    callback=_names,
+    help="Kubernetes namespace to import from. Repeatable.  [default: the context's]",
+)
+@click.option("--no-import", is_flag=True, help="Only export.")
+@click.option(
+    "--export",
+    multiple=True,
+    metavar="PATTERN[=PORT]",
+    callback=_ports,
+    help="Export the services that match, at this port or 80. Repeatable.",
+)
+@click.option(
+    "--export-to",
+    metavar="NAMESPACE",
+    callback=_names,
+    help="Kubernetes namespace to export to.  [default: the context's]",
+)
+@click.option("--istio", is_flag=True, help="Export ServiceEntries instead of Services.")
+@click.option("--dry-run", is_flag=True, help="Show the difference and change nothing.")
+@click.option("--once", is_flag=True, help="Apply the difference once, and exit.")
+@click.option("--remove-copies", is_flag=True, help="Remove the imported instances, and exit.")
+@seconds_option("--interval", 1.0, 0.05, 3600, "Time between comparisons.")
+@_access_options
+@client_command
+async def sync(target: Target, /, **given: Any) -> int:
+    """Keep ss-govern and Kubernetes in step, until Ctrl-C.
+
+    The pods of each Service with the label ss-govern/import=true become instances, with the version
+    and lane of their labels. Each service that --export names becomes a Service. The copies stay
+    while this command does not run.
+
+    \b
+    Examples:
+      kubectl label service orders ss-govern/import=true
+      ss-govern kubernetes sync --name east --dry-run
+      ss-govern kubernetes sync --name east --export 'legacy-*' --export stock-db=5432
+    """
+    check_name("group", target.group_name)
+    if not LABEL_VALUE.fullmatch(given["name"]):
+        raise click.UsageError("--name takes up to 63 letters and digits, with - _ . between them")
+    if given["no_import"] and (given["import_from"] or not given["export"]):
+        raise click.UsageError("--no-import needs --export, and excludes --import-from")
+    is_single = given["dry_run"] or given["once"] or given["remove_copies"]
+    progress = BridgeProgress(as_json=target.json, with_time=not is_single)
+    cluster_client = ClusterClient(lambda: connected(target))
+    try:
+        if given["remove_copies"]:
+            # It needs no API server, because that may be gone for good.
+            await _import(cluster_client, target, given, progress, None).remove_copies()
+        else:
+            async with _opened(
+                given["kubeconfig"], given["context"], target.timeout_s, as_json=target.json
+            ) as api:
+                running = _run(api, cluster_client, target, given, progress, is_single=is_single)
+                await (running if is_single else until_stopped(running))
+    finally:
+        await cluster_client.close()
+    if not is_single:
+        progress.note("stopped; the copies stay as they are")
+        return EXIT_OK
+    done = counted(progress.changes, "change") + (" to make" if given["dry_run"] else "")
+    progress.note(f"{counted(progress.problems, 'problem')}, {done}" if progress.problems else done)
+    return EXIT_FAILED if progress.problems else EXIT_OK
+
+
+def _import(
+    cluster_client: ClusterClient,
+    target: Target,
+    given: dict[str, Any],
+    progress: BridgeProgress,
+    lists: WatchedLists | None,
+) -> Bridge:
+    mirror = ImportMirror(origin_of(given["name"]))
+    watched = {} if lists is None else lists.to_import(given["import_from"])
+    direction = BridgeDirection(
+        KubeSource(watched, mirror, progress), PersistentSide(cluster_client, target), mirror
+    )
+    return Bridge([direction], EVERY_SERVICE, progress, is_dry=given["dry_run"])
+
+
+async def _run(
+    api: KubeApi,
+    cluster_client: ClusterClient,
+    target: Target,
+    given: dict[str, Any],
+    progress: BridgeProgress,
+    *,
+    is_single: bool,
+) -> None:
+    lists = WatchedLists(api)
+    directions: list[Bridge | Export] = []
+    if not given["no_import"]:
+        directions.append(_import(cluster_client, target, given, progress, lists))
+    if given["export"]:
+        exporter = Exporter(given["name"], given["export"], given["istio"])
+        ours, namespace = PersistentSide(cluster_client, target), given["export_to"]
+        directions.append(
+            Export(lists, namespace, exporter, ours, progress, is_dry=given["dry_run"])
+        )
+    await for_each(lists.values(), WatchedList.refresh)
+    for direction in directions:
+        await direction.step(must_read=is_single, is_first=True)
+    if is_single:
+        return
+    progress.note(
+        f"keeping Kubernetes at {api.access.server} and ss-govern"
+        f" ({target.namespace}/{target.group_name}) in step; Ctrl-C stops"
+    )
+    async with TaskGroup() as tasks:
+        for each in lists.values():
+            tasks.create_task(each.follow())
+        await asyncio.sleep(given["interval"])
+        for direction in directions:
+            tasks.create_task(repeat(direction.step, given["interval"]))
+
+
+@kubernetes.command()
+@click.argument("service", envvar="ROLLOUT_SERVICE")
+@click.argument("version", default="", envvar="ROLLOUT_VERSION")
+@click.argument("instances", type=click.IntRange(0), envvar="ROLLOUT_INSTANCES")
+@click.option(
+    "--in",
+    "namespace",
+    metavar="NAMESPACE",
+    callback=_names,
+    help="Kubernetes namespace of the Deployments.  [default: the context's]",
+)
+@_access_options
+def scale(service: str, version: str, instances: int, namespace: str | None, **access: Any) -> int:
+    """Set the replicas of the Deployment that runs a version of a service.
+
+    Its pods must have the labels app.kubernetes.io/name (or app) and app.kubernetes.io/version (or
+    version). Under `rollout --exec`, the arguments come from the rollout.
+
+    \b
+    Examples:
+      ss-govern rollout start orders --to v2 --exec 'ss-govern kubernetes scale --in shop'
+      ss-govern kubernetes scale orders v2 3
+    """
+
+    async def run() -> str:
+        async with _opened(**access, timeout_s=_TIMEOUT_S) as api:
+            place = namespace or api.access.namespace
+            deployments, _ = await api.list(DEPLOYMENTS, place)
+            if (name := deployment_of(deployments, service, version, instances)) is None:
+                return f"no Deployment in {place} runs {service} {version}"
+            change = {"spec": {"replicas": instances}}
+            await api.send("PATCH", DEPLOYMENTS.path(place, name, "scale"), change)
+            return f"scaled {place}/{name} to {instances}"
+
+    click.echo(asyncio.run(run()))
+    return EXIT_OK
+
+
+@kubernetes.command()
+@click.argument("host", callback=_names)
+@_access_options
+def zone(host: str, **access: Any) -> int:
+    """Print the zone of a Kubernetes node. The chart's pods use it.
+
+    \b
+    Examples:
+      ss-govern kubernetes zone worker-1
+    """
+
+    async def run() -> str:
+        async with _opened(**access, timeout_s=_TIMEOUT_S) as api:
+            found = await api.send("GET", f"/api/v1/nodes/{host}")
+            return labels_of(found).get("topology.kubernetes.io/zone", "")
+
+    click.echo(asyncio.run(run()))
+    return EXIT_OK

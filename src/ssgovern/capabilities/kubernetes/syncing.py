@@ -1,0 +1,211 @@
+"""Runs the import and the export: reads both sides, and writes the difference.
+
+Invariant: a direction removes nothing in a round in which it could not read both sides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.capabilities.kubernetes.api import KubeApi, KubeRefusedError, WatchedList
+from ssgovern.capabilities.kubernetes.exporting import Exporter, ObjectChange
+from ssgovern.capabilities.kubernetes.importing import ImportMirror, Imports
+from ssgovern.capabilities.kubernetes.objects import (
+    PODS,
+    SERVICE,
+    SERVICES,
+    SLICES,
+    KubeObject,
+    ObjectKind,
+    annotation_of,
+    origin_of,
+)
+from ssgovern.capabilities.migrate.bridge import is_outage
+from ssgovern.capabilities.migrate.copies import SideInstance
+from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.capabilities.migrate.progress import BridgeProgress
+from ssgovern.capabilities.migrate.sides.ours import OurSide
+from ssgovern.capabilities.migrate.sides.side import FAILURES, NameFilter, for_each
+from ssgovern.cli.options import Target
+from ssgovern.client.registering.registrar import InstanceRef, Registrar
+from ssgovern.client.registering.registration import checked
+from ssgovern.model import ServiceKey, valid_key
+from ssgovern.wire.codec import instance_to_wire
+
+_ACTIONS = {"POST": "add", "PATCH": "change", "DELETE": "remove"}
+
+
+class WatchedLists(dict[tuple[ObjectKind, str], WatchedList]):
+    """The lists by kind and namespace. Both directions share them."""
+
+    def __init__(self, api: KubeApi) -> None:
+        super().__init__()
+        self.api = api
+
+    def __missing__(self, key: tuple[ObjectKind, str]) -> WatchedList:
+        return self.setdefault(key, WatchedList(self.api, *key))
+
+    def to_import(self, namespaces: Sequence[str]) -> dict[str, list[WatchedList]]:
+        """Return the Services, slices and pods of each namespace, or of the context's."""
+        return {
+            namespace: [self[kind, namespace] for kind in (SERVICES, SLICES, PODS)]
+            for namespace in namespaces or [self.api.access.namespace]
+        }
+
+
+class _Problems:
+    """Reports the problems that each round finds anew."""
+
+    def __init__(self, progress: BridgeProgress) -> None:
+        self._progress = progress
+        self._known: set[str] = set()
+
+    def replace(self, found: Mapping[str, str]) -> None:
+        for subject in self._known - found.keys():
+            self._progress.solved((self, subject))
+        for subject, text in found.items():
+            self._progress.problem((self, subject), text)
+        self._known = set(found)
+
+
+class _EveryService(NameFilter):
+    """All services that the token may read. It has no pattern that a narrow token must cover."""
+
+    def __call__(self, name: str) -> bool:
+        return True
+
+
+EVERY_SERVICE = _EveryService(())
+
+
+class KubeSource:
+    """The labelled Services of some namespaces, as the source of a bridge."""
+
+    title = "Kubernetes"
+
+    def __init__(
+        self, lists: Mapping[str, list[WatchedList]], mirror: ImportMirror, progress: BridgeProgress
+    ) -> None:
+        self._lists = lists
+        self._mirror = mirror
+        self._problems = _Problems(progress)
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return the instances of the wanted services."""
+        found = Imports()
+        for namespace, lists in self._lists.items():
+            found.add_namespace(namespace, *(each.current() for each in lists))
+        self._mirror.unclear = found.unclear
+        self._problems.replace(found.unclear)
+        return [each for each in found.instances if wanted(each.service)]
+
+
+class PersistentSide:
+    """ss-govern as the target of copies that have no lease, and so outlive the importer."""
+
+    title = OurSide.title
+    traits = TargetTraits()
+
+    def __init__(self, cluster_client: ClusterClient, target: Target) -> None:
+        self._cluster_client, self._target = cluster_client, target
+        self._reader = OurSide(
+            cluster_client, target.namespace, target.group_name, ttl_s=0, timeout_s=target.timeout_s
+        )
+        self._registrar = Registrar(cluster_client, timeout_ms=round(target.timeout_s * 1000))
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return the instances of the wanted services."""
+        return await self._reader.read(wanted)
+
+    async def read_one(self, service: str) -> list[SideInstance]:
+        """Return a service's instances. Unlike `read`, raise if the token may not see them."""
+        registry = await self._cluster_client.registry(self._target.namespace)
+        found = await registry.get(service, group=self._target.group_name)
+        return [SideInstance(service, each) for each in found]
+
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
+        """Register a copy."""
+        if previous is not None and previous.original_id != copy.original_id:
+            # Another pod has the address now, and must not inherit an operator's marks.
+            await self.remove(previous)
+        instance = checked(replace(copy.instance, ephemeral=False))
+        await self._registrar.register(self._key(copy), instance_to_wire(instance), None)
+        return True
+
+    async def remove(self, copy: SideInstance) -> None:
+        """Deregister a copy."""
+        await self._registrar.deregister(InstanceRef(self._key(copy), copy.instance.id))
+
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
+        """Return no copy as lost: none expires."""
+        del copies
+        return []
+
+    def _key(self, copy: SideInstance) -> ServiceKey:
+        return valid_key(self._target.namespace, self._target.group_name, copy.service)
+
+
+class Export:
+    """Keeps the exported objects of one Kubernetes namespace up to date."""
+
+    def __init__(
+        self,
+        lists: WatchedLists,
+        namespace: str | None,
+        exporter: Exporter,
+        ours: PersistentSide,
+        progress: BridgeProgress,
+        *,
+        is_dry: bool,
+    ) -> None:
+        self._api, self._exporter, self._ours = lists.api, exporter, ours
+        self._namespace = namespace or lists.api.access.namespace
+        self._lists = {kind: lists[kind, self._namespace] for kind in exporter.kinds}
+        self._progress, self._problems, self._is_dry = progress, _Problems(progress), is_dry
+
+    async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
+        """Compare both sides once, and write the difference. The options are `Bridge.step`'s."""
+        try:
+            ours = await self._read_ours()
+            plan = self._exporter.plan(ours, self._found())
+
+            async def apply(name: str) -> None:
+                try:
+                    await self._apply(plan.changes[name])
+                except KubeRefusedError as error:
+                    # A conflict means that our list is behind, so the next round does better.
+                    if must_read or error.status not in (404, 409):
+                        plan.problems[f"/{name}"] = f"cannot export {name}: {error}"
+
+            await for_each([name for name, changes in plan.changes.items() if changes], apply)
+        except FAILURES as error:
+            if must_read or (is_first and not is_outage(error)):
+                raise
+            self._progress.problem("export", f"the exported objects stay as they are: {error}")
+        else:
+            self._progress.solved("export", "the export goes on")
+            self._problems.replace(plan.problems)
+
+    def _found(self) -> dict[ObjectKind, Mapping[str, KubeObject]]:
+        return {kind: each.current() for kind, each in self._lists.items()}
+
+    async def _read_ours(self) -> list[SideInstance]:
+        exporter = self._exporter
+        ours = await self._ours.read(NameFilter(tuple(exporter.ports)))
+        # A list omits what the token may not read, so ask by name before endpoints are deleted.
+        with_endpoints = self._found()[exporter.kinds[-1]].values()
+        vanished = {annotation_of(each, SERVICE) for each in with_endpoints if exporter.owns(each)}
+        for service in sorted(vanished - {each.service for each in ours} - {""}):
+            if exporter.port_of(service) is not None:
+                ours += await self._ours.read_one(service)
+        return [each for each in ours if each.origin != origin_of(exporter.name)]
+
+    async def _apply(self, changes: Sequence[ObjectChange]) -> None:
+        for method, kind, name, body in changes:
+            if not self._is_dry:
+                path = kind.path(self._namespace, *(() if method == "POST" else (name,)))
+                await self._api.send(method, path, body)
+            fields = {"kind": kind.name, "name": name}
+            self._progress.change(_ACTIONS[method], "Kubernetes", fields, self._namespace)

@@ -1,0 +1,110 @@
+"""Kubeconfigs as people have them, and watches that end badly."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+from waiting import until
+
+from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList
+from ssgovern.capabilities.kubernetes.credentials import find_access
+from ssgovern.capabilities.kubernetes.objects import SERVICES
+from ssgovern.errors import ConfigError
+
+KUBECONFIG = """
+current-context: a
+contexts: [{name: a, context: {cluster: a, user: a}}]
+clusters: [{name: a, cluster: {server: "SERVER/"}}]
+users: [{name: a, user: {tokenFile: token}}]
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("token: 'hush", "no valid kubeconfig"),
+        ("- hush", "no valid kubeconfig"),
+        (KUBECONFIG.replace("current-context: a", ""), "the kubeconfig has a"),
+        (KUBECONFIG.replace("tokenFile: token", "password: hush"), "`password` is not supported"),
+        (KUBECONFIG.replace("tokenFile: token", "client-certificate-data: hush"), "is invalid"),
+        (KUBECONFIG.replace("tokenFile", "client-certificate"), "No such file"),
+    ],
+)
+def test_a_bad_kubeconfig_is_explained(tmp_path: Path, text: str, message: str) -> None:
+    """The error names the cause, and quotes nothing from the file."""
+    (tmp_path / "config").write_text(text)
+    with pytest.raises(ConfigError, match=message) as raised:
+        find_access(str(tmp_path / "config"), None)
+    assert "hush" not in str(raised.value)
+
+
+def named(name: str) -> dict[str, object]:
+    return {"metadata": {"name": name, "resourceVersion": "2", "labels": {"x": "a\u2028b"}}}
+
+
+class ScriptedApi(ThreadingHTTPServer):
+    """Answers each request with the next lines of `script`, and records the tokens."""
+
+    script: list[list[object]]
+    tokens: list[str]
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: ScriptedApi
+
+    def do_GET(self) -> None:
+        self.server.tokens.append(self.headers["authorization"])
+        self.send_response(200)
+        self.end_headers()
+        for each in self.server.script.pop(0) if self.server.script else ():
+            self.wfile.write(json.dumps(each, ensure_ascii=False).encode() + b"\n")
+
+    def log_message(self, *_: object) -> None:
+        """Keep the test's output clean."""
+
+
+@pytest.fixture
+def server() -> Iterator[ScriptedApi]:
+    with ScriptedApi(("127.0.0.1", 0), _Handler) as made:
+        made.tokens = []
+        thread = threading.Thread(target=made.serve_forever)
+        thread.start()
+        yield made
+        made.shutdown()
+        thread.join()
+
+
+def test_an_expired_watch_lists_again(server: ScriptedApi, tmp_path: Path) -> None:
+    """Pages make one list, a missed deletion is found after 410, and a rotated token is used."""
+    server.script = [
+        [{"metadata": {"continue": "more"}, "items": [named("a")]}],
+        [{"metadata": {"resourceVersion": "1"}, "items": [named("b")]}],
+        [{"type": "ADDED", "object": named("c")}, {"type": "ERROR", "object": {"code": 410}}],
+        [{"metadata": {"resourceVersion": "3"}, "items": [named("c")]}],
+    ]
+    address = f"http://127.0.0.1:{server.server_port}"
+    (tmp_path / "config").write_text(KUBECONFIG.replace("SERVER", address))
+    (tmp_path / "token").write_text("first\n")
+
+    async def run() -> None:
+        api = KubeApi(find_access(str(tmp_path / "config"), None), 60)
+        watched = WatchedList(api, SERVICES, "shop")
+        await watched.refresh()
+        assert list(watched.current()) == ["a", "b"]
+        (tmp_path / "token").write_text("second\n")
+        following = asyncio.create_task(watched.follow())
+        await until(lambda: list(watched.current()) == ["c"] and len(server.tokens) > 4)
+        following.cancel()
+        with suppress(asyncio.CancelledError):
+            await following
+        await api.close()
+
+    asyncio.run(run())
+    assert server.tokens[1:3] == ["Bearer first", "Bearer second"]
