@@ -1,38 +1,9 @@
-# A cluster of three or more nodes; docs/containers.md says how to start, resize and upgrade it.
-#
-#   ss-govern access init --cluster --write shared
-#   kubectl create secret generic ss-govern --from-file=shared
-#   kubectl apply -f deploy/kubernetes/
-#   kubectl scale statefulset ss-govern --replicas=3
+# Three or more nodes and a collector. Set your image in both; docs/kubernetes.md has the steps.
+# `make manifests` writes this file from the chart in deploy/helm/.
 #
 # Over the manifest of version 0.2, run this once before `apply`, or only one pod will be left:
 #
-#   kubectl apply set-last-applied -f deploy/kubernetes/
-apiVersion: v1
-kind: Service
-metadata:
-  name: ss-govern
-  labels: {app.kubernetes.io/name: ss-govern}
-spec:
-  # The seed address for clients, which discover the other nodes from any one.
-  selector: {app.kubernetes.io/name: ss-govern}
-  ports:
-    - {name: native, port: 7420, targetPort: native}
-    - {name: http, port: 7421, targetPort: http}
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: ss-govern-nodes
-  labels: {app.kubernetes.io/name: ss-govern}
-spec:
-  # Gives each pod a stable DNS name. Nodes must find each other before they are ready.
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ss-govern}
-  ports:
-    - {name: native, port: 7420, targetPort: native}
----
+#   kubectl annotate statefulset ss-govern kubectl.kubernetes.io/last-applied-configuration-
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -45,7 +16,9 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: ss-govern
+  # Not the name that older releases used: their pods may restart during an upgrade, and lack the
+  # variables of this script.
+  name: ss-govern-start
 data:
   start.sh: |
     #!/bin/sh
@@ -56,9 +29,8 @@ data:
     set_name=${HOSTNAME%-*}
     ordinal=${HOSTNAME##*-}
     identity=$SS_GOVERN_DATA_DIR/node.json
-    address() { echo "$set_name-$1.ss-govern-nodes.$POD_NAMESPACE.svc:7420"; }
-    seeds="$(address 0),$(address 1),$(address 2)"
-    nodes() { ss-govern cluster nodes --server "$seeds" --timeout 5; }
+    address() { echo "$set_name-$1.$POD_DOMAIN:7420"; }
+    nodes() { ss-govern cluster nodes --timeout 5; }
 
     is_founder() {
         [ "$ordinal" -lt 3 ] || return 1
@@ -67,6 +39,12 @@ data:
         ! nodes >/dev/null 2>&1
     }
 
+    if [ -z "$POD_ZONE" ] && [ -n "${ZONE_LOOKUP:-}" ]; then
+        # The registry must start while the API server is away.
+        POD_ZONE=$(ss-govern kubernetes zone "$POD_HOST") || echo "starting without a zone" >&2
+    fi
+    # Without zones, each host counts as one, so that copies go to different hosts where possible.
+    export SS_GOVERN_NODE_ZONE="${POD_ZONE:-$POD_HOST}"
     export SS_GOVERN_NODE_NAME="$HOSTNAME"
     SS_GOVERN_LISTEN_ADVERTISE=$(address "$ordinal")
     export SS_GOVERN_LISTEN_ADVERTISE
@@ -83,8 +61,133 @@ data:
         echo "waiting until $before is a node of the cluster" >&2
         sleep 2
     done
-    exec ss-govern cluster join --to "$seeds" --data-dir "$SS_GOVERN_DATA_DIR" \
+    exec ss-govern cluster join --to "$SS_GOVERN_SERVER" --data-dir "$SS_GOVERN_DATA_DIR" \
         --config /etc/ss-govern/cluster.toml
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ss-govern-collector
+  labels: {app.kubernetes.io/name: ss-govern-collector}
+spec:
+  # The address for OpenTelemetry's senders. It also gives each collector a stable DNS name.
+  clusterIP: None
+  selector: {app.kubernetes.io/name: ss-govern-collector}
+  ports:
+    - {name: grpc-otlp, port: 4317, targetPort: grpc-otlp}
+    - {name: http-otlp, port: 4318, targetPort: http-otlp}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ss-govern
+  labels: {app.kubernetes.io/name: ss-govern}
+spec:
+  # The seed address for clients, which discover the other nodes from any one.
+  type: ClusterIP
+  selector: {app.kubernetes.io/name: ss-govern}
+  ports:
+    - {name: http, port: 7421, targetPort: http, protocol: TCP}
+    - {name: native, port: 7420, targetPort: native, protocol: TCP}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ss-govern-nodes
+  labels: {app.kubernetes.io/name: ss-govern}
+spec:
+  # Gives each pod a stable DNS name. Nodes must find each other before they are ready.
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: ss-govern}
+  ports:
+    - {name: native, port: 7420, targetPort: native}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: ss-govern-collector
+  labels: {app.kubernetes.io/name: ss-govern-collector}
+spec:
+  serviceName: ss-govern-collector
+  replicas: 1
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: ss-govern-collector}
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: ss-govern-collector
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ss-govern-collector}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ss-govern-collector}
+      containers:
+        - name: collector
+          args:
+            - telemetry
+            - --host=0.0.0.0
+            - --advertise=$(POD_NAME).ss-govern-collector.$(POD_NAMESPACE).svc
+            - --dir=/var/lib/ss-govern/telemetry
+            - --token-file=/etc/ss-govern/token
+          image: "ss-govern:0.3.1.dev0"
+          resources:
+            requests:
+              cpu: 500m
+              memory: 1536Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          env:
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: SS_GOVERN_SERVER
+              value: ss-govern-0.ss-govern-nodes.$(POD_NAMESPACE).svc:7420,ss-govern-1.ss-govern-nodes.$(POD_NAMESPACE).svc:7420,ss-govern-2.ss-govern-nodes.$(POD_NAMESPACE).svc:7420
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          ports:
+            - {name: grpc-otlp, containerPort: 4317}
+            - {name: http-otlp, containerPort: 4318}
+          readinessProbe:
+            tcpSocket: {port: http-otlp}
+            periodSeconds: 5
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ss-govern}
+            - {name: shared, mountPath: /etc/ss-govern, readOnly: true}
+      volumes:
+        - name: shared
+          secret:
+            secretName: "ss-govern"
+            defaultMode: 288
+            items: [{key: admin.token, path: token}]
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -102,64 +205,91 @@ spec:
     matchLabels: {app.kubernetes.io/name: ss-govern}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: ss-govern}
+      labels:
+        app.kubernetes.io/name: ss-govern
+      annotations:
+        checksum/start: 5ee9d3a3c3290702751dbfd03e3629111128292dff63457f645cf1db951dcf6f
     spec:
       # On SIGTERM a node hands its shards over, but stays a member of the cluster.
       terminationGracePeriodSeconds: 60
-      enableServiceLinks: false
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: ss-govern}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ss-govern}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: ss-govern
+                topologyKey: kubernetes.io/hostname
+              weight: 100
       containers:
         - name: node
-          # Build it from the Dockerfile and push it to a registry of yours.
-          image: ss-govern:0.3.1.dev0
           command: [sh, /etc/ss-govern-start/start.sh]
+          image: "ss-govern:0.3.1.dev0"
+          resources:
+            requests:
+              cpu: "1"
+              memory: 1Gi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           env:
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # For `kubectl exec ss-govern-0 -- ss-govern …`, and for pods that join.
+            - name: POD_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            - name: SS_GOVERN_SERVER
+              value: ss-govern-0.ss-govern-nodes.$(POD_NAMESPACE).svc:7420,ss-govern-1.ss-govern-nodes.$(POD_NAMESPACE).svc:7420,ss-govern-2.ss-govern-nodes.$(POD_NAMESPACE).svc:7420
+            - name: POD_DOMAIN
+              value: ss-govern-nodes.$(POD_NAMESPACE).svc
+            - name: POD_HOST
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            # For `kubectl exec`, and for pods that join.
             - {name: SS_GOVERN_TOKEN_FILE, value: /etc/ss-govern/admin.token}
           ports:
-            - {name: native, containerPort: 7420}
-            - {name: http, containerPort: 7421}
-          # With TLS each probe needs `scheme: HTTPS`. A node waiting for its peers counts as live.
+            - {name: http, containerPort: 7421, protocol: TCP}
+            - {name: native, containerPort: 7420, protocol: TCP}
+          # A node that waits for its peers counts as live.
           livenessProbe:
-            httpGet: {path: /healthz/live, port: http}
+            httpGet: {path: /healthz/live, port: http, scheme: HTTP}
             initialDelaySeconds: 15
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /healthz/ready, port: http}
+            httpGet: {path: /healthz/ready, port: http, scheme: HTTP}
             periodSeconds: 5
             timeoutSeconds: 5
-          resources:
-            requests: {cpu: "1", memory: 1Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/ss-govern}
-            - {name: shared, mountPath: /etc/ss-govern, readOnly: true}
             - {name: start, mountPath: /etc/ss-govern-start, readOnly: true}
+            - {name: shared, mountPath: /etc/ss-govern, readOnly: true}
       volumes:
         - name: shared
-          secret: {secretName: ss-govern, defaultMode: 0440}
+          secret: {secretName: "ss-govern", defaultMode: 288}
         - name: start
-          configMap: {name: ss-govern}
+          configMap: {name: ss-govern-start}
   volumeClaimTemplates:
     - metadata:
         name: data

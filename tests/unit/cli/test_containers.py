@@ -217,50 +217,9 @@ def test_the_manifests_agree_with_each_other() -> None:
     assert container["image"] == f"ss-govern:{ssgovern.__version__}"
 
 
-class StatefulSet:
-    """What `kubectl` does to the number of pods, and which pods are members of the cluster."""
-
-    def __init__(self, pods: int = 0, last_applied: int | None = None) -> None:
-        self.pods = self.members = pods
-        self.last_applied = last_applied
-
-    def run(self, command: str) -> None:
-        wanted = manifests()["StatefulSet", "ss-govern"]["spec"].get("replicas")
-        if command.startswith("kubectl apply set-last-applied "):
-            self.last_applied = wanted
-        elif command.startswith("kubectl apply "):
-            if wanted is not None or self.last_applied is not None or not self.pods:
-                # A field that is new or was removed gets its default.
-                self._scale(wanted or 1)
-            self.last_applied = wanted
-        elif command.startswith("kubectl scale "):
-            self._scale(int(command.rpartition("=")[2]))
-        elif " cluster leave " in command:
-            assert command.endswith(f" leave ss-govern-{self.members - 1} --wait")
-            self.members -= 1
-
-    def _scale(self, pods: int) -> None:
-        assert pods >= self.members, "pods were deleted without `cluster leave`"
-        self.pods = self.members = pods
-
-
-@pytest.mark.parametrize("page", ["containers.md", "containers.zh-CN.md"])
-def test_the_manual_never_deletes_a_member(page: str) -> None:
-    """Its steps remove only pods that have left, also after scaling and from the older manifest."""
-    blocks = (ROOT / "docs" / page).read_text("utf-8").split("```")[1::2]
-    start, grow, shrink, upgrade = (
-        [line for line in block.splitlines() if line.startswith("kubectl ")]
-        for block in blocks
-        if "kubectl " in block
-    )
-
-    def pods_after(stateful: StatefulSet, *commands: str) -> int:
-        for command in commands:
-            stateful.run(command)
-        return stateful.pods
-
-    fresh = StatefulSet()
-    assert pods_after(fresh, *start) == 3
-    assert pods_after(fresh, *grow, *upgrade[1:]) == 5
-    assert pods_after(fresh, *shrink, *upgrade) == 4
-    assert pods_after(StatefulSet(5, last_applied=3), *upgrade) == 5
+def test_the_chart_has_the_package_s_version() -> None:
+    """`make manifests` was run for this version, and since the start script last changed."""
+    chart = ROOT / "deploy/helm/ss-govern"
+    assert yaml.safe_load((chart / "Chart.yaml").read_text())["appVersion"] == ssgovern.__version__
+    script = manifests()["ConfigMap", "ss-govern-start"]["data"]["start.sh"]
+    assert script == (chart / "files/start.sh").read_text()

@@ -1,0 +1,182 @@
+{{/* A template that takes a list gets the root context first. */}}
+
+{{- define "ss-govern.name" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
+{{/* The domain of a StatefulSet's pods. Takes the suffix of its headless Service. */}}
+{{- define "ss-govern.domain" -}}
+{{- $ := first . -}}
+{{ $.Values.external.domain | default (printf "%s-%s.$(POD_NAMESPACE).svc" (include "ss-govern.name" $) (last .)) }}
+{{- end }}
+
+{{/* A pod's labels and annotations. Takes its name, its values, and further annotations. */}}
+{{- define "ss-govern.podMetadata" -}}
+{{- $own := index . 2 -}}
+labels: {{- merge (dict "app.kubernetes.io/name" (index . 1)) ($own.podLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge (index . 3) ($own.podAnnotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* What all pods have. Takes the component's values. */}}
+{{- define "ss-govern.pod" -}}
+{{- $ := first . -}}
+enableServiceLinks: false
+securityContext: {{- merge (pick (last .) "sysctls") $.Values.podSecurityContext | toYaml | nindent 2 }}
+{{- with $.Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - {name: {{ quote . }}}
+  {{- end }}
+{{- end }}
+{{- range $key, $value := pick (last .) "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Spreads pods where the scheduler can. Takes their name. */}}
+{{- define "ss-govern.spread" -}}
+topologySpreadConstraints:
+  {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+  - maxSkew: 1
+    topologyKey: {{ . }}
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {app.kubernetes.io/name: {{ $ }}}
+  {{- end }}
+{{- end }}
+
+{{/*
+What all containers have. It ends within `env`, so that the caller can add variables.
+Takes the component's values, and whether it serves with the certificate.
+*/}}
+{{- define "ss-govern.container" -}}
+{{- $ := first . -}}
+{{- $own := index . 1 -}}
+{{- $name := include "ss-govern.name" $ -}}
+{{- $domain := include "ss-govern.domain" (list $ "nodes") -}}
+{{- $repository := required "set image.repository: build the image from the Dockerfile, and push it to your registry" $.Values.image.repository -}}
+image: {{ printf "%s:%s" $repository ($.Values.image.tag | default $.Chart.AppVersion | toString) | quote }}
+resources: {{- toYaml $own.resources | nindent 2 }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+env:
+  - name: POD_NAMESPACE
+    valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+  - name: POD_ZONE
+    valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+  - name: SS_GOVERN_SERVER
+    value: {{ $name }}-0.{{ $domain }}:7420,{{ $name }}-1.{{ $domain }}:7420,{{ $name }}-2.{{ $domain }}:7420
+  {{- if $.Values.tls.existingSecret }}
+  - {name: SS_GOVERN_TLS_CA, value: /etc/ss-govern-tls/ca.crt}
+  {{- if last . }}
+  - {name: SS_GOVERN_TLS_CERT, value: /etc/ss-govern-tls/tls.crt}
+  - {name: SS_GOVERN_TLS_KEY, value: /etc/ss-govern-tls/tls.key}
+  {{- end }}
+  {{- end }}
+  {{- range $own.extraEnv }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}
+
+{{/* Settings as variables. JSON keeps large numbers from being written with an exponent. */}}
+{{- define "ss-govern.settings" -}}
+{{- range $section, $keys := . }}
+{{- if not (kindIs "map" $keys) }}
+{{- fail (printf "settings.%s must be a section with keys, such as {session: {ttl_ms: 10000}}" $section) }}
+{{- end }}
+{{- range $key, $value := $keys }}
+- name: {{ printf "SS_GOVERN_%s_%s" $section $key | upper | replace "-" "_" }}
+  {{- if kindIs "slice" $value }}
+  value: {{ join "," $value | quote }}
+  {{- else }}
+  value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The mounts that all containers have. Takes the component's values. */}}
+{{- define "ss-govern.mounts" -}}
+- {name: shared, mountPath: /etc/ss-govern, readOnly: true}
+{{- if (first .).Values.tls.existingSecret }}
+- {name: tls, mountPath: /etc/ss-govern-tls, readOnly: true}
+{{- end }}
+{{- range (last .).extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Their volumes, except `shared`. Takes the same as ss-govern.container. */}}
+{{- define "ss-govern.volumes" -}}
+{{- if (first .).Values.tls.existingSecret }}
+- name: tls
+  secret:
+    secretName: {{ (first .).Values.tls.existingSecret | quote }}
+    defaultMode: 288
+    {{- if not (last .) }}
+    items: [{key: ca.crt, path: ca.crt}]
+    {{- end }}
+{{- end }}
+{{- range (index . 1).extraVolumes }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The volume `shared` with only a token. Takes the Secret and its key. */}}
+{{- define "ss-govern.token" -}}
+- name: shared
+  secret:
+    secretName: {{ first . | quote }}
+    defaultMode: 288
+    items: [{key: {{ last . }}, path: token}]
+{{- end }}
+
+{{- define "ss-govern.claim" -}}
+volumeClaimTemplates:
+  - metadata:
+      name: data
+    spec:
+      accessModes: [ReadWriteOnce]
+      {{- with .className }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources:
+        requests: {storage: {{ .size }}}
+{{- end }}
+
+{{/* The nodes' ports as JSON: name to [number, protocol]. */}}
+{{- define "ss-govern.ports" -}}
+{{- $ports := dict "native" (list 7420 "TCP") "http" (list 7421 "TCP") }}
+{{- range $name, $port := .Values.protocols }}
+{{- if $port }}
+{{- $_ := set $ports $name (list $port "TCP") }}
+{{- if eq $name "nacos" }}{{ $_ := set $ports "nacos-grpc" (list (add $port 1000) "TCP") }}{{ end }}
+{{- if eq $name "dns" }}{{ $_ := set $ports "dns-udp" (list $port "UDP") }}{{ end }}
+{{- end }}
+{{- end }}
+{{- toJson $ports }}
+{{- end }}
+
+{{/* A Role and its binding. Takes name, namespace, subjects, and [group, resource, verbs] rules. */}}
+{{- define "ss-govern.role" }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: {{ .name }}, namespace: {{ quote .namespace }}}
+rules:
+  {{- range .rules }}
+  - {apiGroups: [{{ first . | quote }}], resources: [{{ index . 1 }}], verbs: [{{ last . }}]}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: {{ .name }}, namespace: {{ quote .namespace }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .name }}}
+subjects: {{ toJson .subjects }}
+{{- end }}

@@ -1,0 +1,59 @@
+{{- if .Values.collector.enabled }}
+{{- $own := .Values.collector }}
+{{- $name := printf "%s-collector" (include "ss-govern.name" .) -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {app.kubernetes.io/name: {{ $name }}}
+spec:
+  # The address for OpenTelemetry's senders. It also gives each collector a stable DNS name.
+  clusterIP: None
+  selector: {app.kubernetes.io/name: {{ $name }}}
+  ports:
+    - {name: grpc-otlp, port: 4317, targetPort: grpc-otlp}
+    - {name: http-otlp, port: 4318, targetPort: http-otlp}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {app.kubernetes.io/name: {{ $name }}}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ $own.replicas }}
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+  template:
+    metadata: {{- include "ss-govern.podMetadata" (list . $name $own dict) | nindent 6 }}
+    spec:
+      automountServiceAccountToken: false
+      {{- include "ss-govern.pod" (list . $own) | nindent 6 }}
+      {{- include "ss-govern.spread" $name | nindent 6 }}
+      containers:
+        - name: collector
+          args:
+            - telemetry
+            - --host=0.0.0.0
+            - --advertise=$(POD_NAME).{{ include "ss-govern.domain" (list . "collector") }}
+            - --dir=/var/lib/ss-govern/telemetry
+            - --token-file=/etc/ss-govern/token
+          {{- include "ss-govern.container" (list . $own true) | nindent 10 }}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- with include "ss-govern.settings" (dict "telemetry" $own.settings) | trim }}{{ nindent 12 . }}{{ end }}
+          ports:
+            - {name: grpc-otlp, containerPort: 4317}
+            - {name: http-otlp, containerPort: 4318}
+          readinessProbe:
+            tcpSocket: {port: http-otlp}
+            periodSeconds: 5
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ss-govern}
+            {{- include "ss-govern.mounts" (list . $own) | nindent 12 }}
+      volumes:
+        {{- include "ss-govern.token" (empty $own.tokenSecret | ternary (list .Values.existingSecret "admin.token") (list $own.tokenSecret "token")) | nindent 8 }}
+        {{- with include "ss-govern.volumes" (list . $own true) | trim }}{{ nindent 8 . }}{{ end }}
+  {{- include "ss-govern.claim" $own.storage | nindent 2 }}
+{{- end }}

@@ -1,0 +1,165 @@
+{{- $name := include "ss-govern.name" . }}
+{{- $ports := include "ss-govern.ports" . | fromJson }}
+{{- $scheme := empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
+{{- $start := .Files.Get "files/start.sh" }}
+{{- $checksums := dict "checksum/start" (sha256sum $start) }}
+{{- with lookup "v1" "Secret" .Release.Namespace .Values.existingSecret | dig "data" "cluster.toml" "" }}
+{{- $_ := set $checksums "checksum/configuration" (sha256sum .) }}
+{{- end -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {app.kubernetes.io/name: {{ $name }}}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  # The seed address for clients, which discover the other nodes from any one.
+  type: {{ .Values.service.type }}
+  selector: {app.kubernetes.io/name: {{ $name }}}
+  ports:
+    {{- range $port, $it := $ports }}
+    - {name: {{ $port }}, port: {{ first $it }}, targetPort: {{ $port }}, protocol: {{ last $it }}}
+    {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-nodes
+  labels: {app.kubernetes.io/name: {{ $name }}}
+spec:
+  # Gives each pod a stable DNS name. Nodes must find each other before they are ready.
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: {{ $name }}}
+  ports:
+    - {name: native, port: 7420, targetPort: native}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  # Not the name that older releases used: their pods may restart during an upgrade, and lack the
+  # variables of this script.
+  name: {{ $name }}-start
+data:
+  start.sh: |
+{{ $start | trim | indent 4 | replace "\n    \n" "\n\n" }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {app.kubernetes.io/name: {{ $name }}}
+spec:
+  serviceName: {{ $name }}-nodes
+  {{- if .Values.replicas }}
+  replicas: {{ .Values.replicas }}
+  {{- else }}
+  # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
+  {{- end }}
+  # Founding the cluster needs all three candidates to be running.
+  podManagementPolicy: Parallel
+  # Time for copies to be in sync again, before the next pod is replaced.
+  minReadySeconds: 30
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+  template:
+    metadata: {{- include "ss-govern.podMetadata" (list . $name .Values $checksums) | nindent 6 }}
+    spec:
+      # On SIGTERM a node hands its shards over, but stays a member of the cluster.
+      terminationGracePeriodSeconds: 60
+      automountServiceAccountToken: {{ .Values.zoneLookup }}
+      {{- if .Values.zoneLookup }}
+      serviceAccountName: {{ $name }}
+      {{- end }}
+      {{- include "ss-govern.pod" (list . .Values) | nindent 6 }}
+      {{- include "ss-govern.spread" $name | nindent 6 }}
+      affinity:
+        podAntiAffinity:
+          {{- $host := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app.kubernetes.io/name" $name)) }}
+          {{- if eq .Values.spread "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $host | toYaml | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution: {{- dict "weight" 100 "podAffinityTerm" $host | list | toYaml | nindent 12 }}
+          {{- end }}
+      containers:
+        - name: node
+          command: [sh, /etc/ss-govern-start/start.sh]
+          {{- include "ss-govern.container" (list . .Values true) | nindent 10 }}
+            - name: POD_DOMAIN
+              value: {{ include "ss-govern.domain" (list . "nodes") }}
+            - name: POD_HOST
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- if eq .Values.spread "required" }}
+            - {name: SS_GOVERN_NODE_MACHINE, value: $(POD_HOST)}
+            {{- end }}
+            {{- if .Values.zoneLookup }}
+            - {name: ZONE_LOOKUP, value: "1"}
+            {{- end }}
+            # For `kubectl exec`, and for pods that join.
+            - {name: SS_GOVERN_TOKEN_FILE, value: /etc/ss-govern/admin.token}
+            {{- $settings := deepCopy .Values.settings }}
+            {{- range $protocol, $port := .Values.protocols }}
+            {{- if $port }}
+            {{- $settings = merge (dict $protocol (dict "host" "0.0.0.0" "port" $port)) $settings }}
+            {{- end }}
+            {{- end }}
+            {{- with include "ss-govern.settings" $settings | trim }}{{ nindent 12 . }}{{ end }}
+          ports:
+            {{- range $port, $it := $ports }}
+            - {name: {{ $port }}, containerPort: {{ first $it }}, protocol: {{ last $it }}}
+            {{- end }}
+          # A node that waits for its peers counts as live.
+          livenessProbe:
+            httpGet: {path: /healthz/live, port: http, scheme: {{ $scheme }}}
+            initialDelaySeconds: 15
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /healthz/ready, port: http, scheme: {{ $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ss-govern}
+            - {name: start, mountPath: /etc/ss-govern-start, readOnly: true}
+            {{- include "ss-govern.mounts" (list . .Values) | nindent 12 }}
+      volumes:
+        - name: shared
+          secret: {secretName: {{ quote .Values.existingSecret }}, defaultMode: 288}
+        - name: start
+          configMap: {name: {{ $name }}-start}
+        {{- with include "ss-govern.volumes" (list . .Values true) | trim }}{{ nindent 8 . }}{{ end }}
+  {{- include "ss-govern.claim" .Values.storage | nindent 2 }}
+{{- if .Values.zoneLookup }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}.{{ .Release.Namespace }}
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}.{{ .Release.Namespace }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}.{{ .Release.Namespace }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+{{- end }}

@@ -1,0 +1,134 @@
+# docs/kubernetes.md explains the steps around these values.
+
+# The name of the objects. Default: the release's name.
+fullnameOverride: ""
+
+image:
+  # Required. Build the image from the Dockerfile, and push it to your registry.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullSecrets: []
+
+# The Secret with the files of `ss-govern access init --cluster --write`. The nodes find all of its
+# files in /etc/ss-govern.
+existingSecret: ss-govern
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt turns TLS on.
+  existingSecret: ""
+
+# At least 3. A node must leave the cluster before you lower it. null omits the field.
+replicas: 3
+
+# required: one node on each host. preferred: nodes share a host if they must.
+spread: required
+
+# Before Kubernetes 1.35 a pod is not told its zone. true lets the nodes read it from their hosts,
+# with a ClusterRole.
+zoneLookup: false
+
+# Kubernetes cannot change these after the installation.
+storage:
+  size: 10Gi
+  className: ""
+
+# The ports for clients of other registries; 0 is off. The usual ones are in the comments.
+protocols:
+  nacos: 0 # 8848
+  eureka: 0 # 8761
+  consul: 0 # 8500
+  zookeeper: 0 # 2181
+  dns: 0 # 8600
+
+# Keys of the nodes' configuration by section, such as {session: {ttl_ms: 10000}}.
+settings: {}
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# For SDKs outside Kubernetes. With a domain, each node and collector gets a Service of its own, and
+# advertises POD.DOMAIN. Choose it at the installation.
+external:
+  domain: ""
+  type: LoadBalancer
+  annotations: {}
+
+# For all pods. On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# For the nodes' pods. The sections collector, gateway and sync accept the same keys.
+resources:
+  requests: {cpu: "1", memory: 1Gi}
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+collector:
+  enabled: true
+  replicas: 1
+  # A Secret whose key `token` has the role telemetry-collector. Default: the initial admin token.
+  tokenSecret: ""
+  # Keys of [telemetry], such as {records_hours: 24}. Keep disk_bytes below the volume's size.
+  settings: {}
+  storage:
+    size: 10Gi
+    className: ""
+  resources:
+    requests: {cpu: 500m, memory: 1536Mi}
+
+gateway:
+  enabled: false
+  replicas: 2
+  # Required: a Secret with the key `token`.
+  tokenSecret: ""
+  # Secrets of the type kubernetes.io/tls. They open the port 443.
+  certificateSecrets: []
+  # Further options of `ss-govern gateway`.
+  args: [--concurrency=2]
+  service:
+    type: LoadBalancer
+    annotations: {}
+  resources:
+    requests: {cpu: 500m, memory: 256Mi}
+
+# `ss-govern kubernetes sync`
+sync:
+  enabled: false
+  # Required. No other sync with the same nodes may have this name.
+  name: ""
+  # Required: a Secret with the key `token`.
+  tokenSecret: ""
+  # Import the Services with the label ss-govern/import=true.
+  import: true
+  # The Kubernetes namespaces to import from. Default: the release's.
+  importFrom: []
+  # The services to export, as PATTERN or PATTERN=PORT.
+  export: []
+  # The Kubernetes namespace to export to. Default: the release's.
+  exportTo: ""
+  # Export ServiceEntries instead of Services.
+  istio: false
+  # Further options, such as --namespace=prod.
+  args: []
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+
+# The rights for `ss-govern kubernetes scale`.
+scaler:
+  # The subjects of a RoleBinding, such as [{kind: ServiceAccount, name: deploy, namespace: ci}].
+  subjects: []
+  # The Kubernetes namespaces of the Deployments. Default: the release's.
+  namespaces: []

@@ -1,0 +1,57 @@
+"""`make manifests`: write the version into the Helm chart, and render deploy/kubernetes/ from it.
+
+It uses `helm` from PATH, or else the one that `make compat` installs.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from ssgovern.version import __version__
+
+ROOT = Path(__file__).resolve().parent.parent
+CHART = ROOT / "deploy/helm/ss-govern"
+MANIFEST = ROOT / "deploy/kubernetes/ss-govern.yaml"
+
+# As in the manifests of earlier releases, which must upgrade in place on any number of hosts.
+_VALUES = "image.repository=ss-govern,replicas=null,spread=preferred"
+_HEAD = """\
+# Three or more nodes and a collector. Set your image in both; docs/kubernetes.md has the steps.
+# `make manifests` writes this file from the chart in deploy/helm/.
+#
+# Over the manifest of version 0.2, run this once before `apply`, or only one pod will be left:
+#
+#   kubectl annotate statefulset ss-govern kubectl.kubernetes.io/last-applied-configuration-
+"""
+
+
+def rendered(helm: str | Path) -> str:
+    """Return the plain manifest."""
+    command = [str(helm), "template", "ss-govern", str(CHART), "--set", _VALUES]
+    text = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+    # Versions of Helm differ in the empty lines between documents.
+    documents = re.split(r"^---\n# Source: .*\n", text, flags=re.MULTILINE)
+    return _HEAD + "---\n".join(f"{each.strip()}\n" for each in documents if each.strip())
+
+
+def main() -> None:
+    """Write both files."""
+    folders = [*os.get_exec_path(), str(ROOT / ".compat/registries/kubernetes/env/bin")]
+    helm = shutil.which("helm", path=os.pathsep.join(folders))
+    if helm is None:
+        sys.exit("helm is not on PATH: install it, or run `make compat`")
+    # A chart's version must be semantic: 0.4.0.dev0 becomes 0.4.0-dev0.
+    semantic = re.sub(r"^(\d+\.\d+\.\d+)\.?(?=[a-z])", r"\1-", __version__)
+    chart = CHART / "Chart.yaml"
+    head = chart.read_text("utf-8").partition("\nversion: ")[0]
+    chart.write_text(f"{head}\nversion: {semantic}\nappVersion: {__version__}\n", "utf-8")
+    MANIFEST.write_text(rendered(helm), "utf-8")
+
+
+if __name__ == "__main__":
+    main()
