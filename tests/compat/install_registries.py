@@ -1,4 +1,4 @@
-"""Install the original servers of other registries, and OpenTofu, in .compat/registries/."""
+"""Install the servers of other registries, OpenTofu and Kubernetes in .compat/registries/."""
 
 from __future__ import annotations
 
@@ -20,6 +20,13 @@ _COMMANDS = {
     "opentofu": (
         "micromamba",
         "micromamba create -q -y -p ./env --override-channels -c conda-forge opentofu=1.11.5",
+    ),
+    "kubernetes": (
+        "micromamba",
+        (
+            "micromamba create -q -y -p ./env --override-channels -c conda-forge etcd"
+            " kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4.2.0"
+        ),
     ),
     "eureka": (
         "mvn",

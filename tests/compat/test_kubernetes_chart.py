@@ -1,0 +1,251 @@
+"""Helm and kubectl install and upgrade the chart and its manifest as the manual says."""
+
+from __future__ import annotations
+
+import json
+import runpy
+import socket
+import ssl
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from control_plane import BIN, CHART, IMAGE, WAIT_S, ZONES, ControlPlane, control_plane, render
+from forked import run_forked
+from hosts import Hosts
+from pods import MANIFEST, ROOT, Pods, files_in, manifests
+from waiting import wait_until
+
+pytestmark = pytest.mark.timeout(900)
+
+UPGRADE = f"helm upgrade ss-govern {CHART} --reset-then-reuse-values"
+RELEASES = {"0.2.0": "7efdc27b", "0.3.0": "d7168382"}
+EVERYTHING = (
+    "tls.existingSecret=ss-govern-tls",
+    "protocols.nacos=8848,protocols.eureka=8761,protocols.consul=8500",
+    "protocols.zookeeper=2181,protocols.dns=8600",
+    "settings.storage.segment_bytes=33554432,settings.consul.shared_agent=true",
+    "collector.tokenSecret=collector,collector.settings.disk_bytes=8000000000",
+    "gateway.enabled=true,gateway.tokenSecret=gateway,gateway.certificateSecrets={shop-tls}",
+)
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
+    with control_plane(tmp_path_factory.mktemp("plane")) as started:
+        yield started
+
+
+def documented(word: str) -> str:
+    """Return the manual's line that has a word. Both languages must agree on it."""
+    found = {
+        line
+        for page in ("kubernetes.md", "kubernetes.zh-CN.md")
+        for block in (ROOT / "docs" / page).read_text("utf-8").split("```")[1::2]
+        for line in block.replace("\\\n", "").splitlines()
+        if word in line
+    }
+    (line,) = found
+    return line
+
+
+def uids(objects: dict[str, Any]) -> set[str]:
+    return {each["metadata"]["uid"] for each in objects.values()}
+
+
+def test_the_plain_manifest_is_the_chart_s_output() -> None:
+    """`make manifests` has been run since the chart changed."""
+    assert render().returncode == 0
+    rendered = runpy.run_path(str(ROOT / "scripts/manifests.py"))["rendered"](BIN / "helm")
+    assert rendered == MANIFEST.read_text("utf-8")
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        ("image.repository=", "push it to your registry"),
+        ("replicas=2", "replicas"),
+        ("replicaCount=5", "replicaCount"),
+        ("gateway.enabled=true", "set gateway.tokenSecret"),
+        ("sync.enabled=true,sync.tokenSecret=t", "set sync.name"),
+        ("settings.processes=2", "must be a section"),
+        ("settings.tls.client_auth=required", "probes have no certificate"),
+        (f"fullnameOverride={'a' * 43}", "at most 42"),
+    ],
+)
+def test_a_wrong_value_is_named(value: str, message: str) -> None:
+    """Rendering fails with the cause, before anything reaches the cluster."""
+    done = render(value)
+    assert done.returncode != 0
+    assert message in done.stderr
+
+
+def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
+    """Nodes are spread, restart only for a change, and are not deleted while they are members."""
+    here = plane.namespace("chart")
+    here.run("kubectl create secret generic ss-govern --from-literal=cluster.toml=one")
+    assert "ss-govern.chart.svc:7420" in here.run(documented("helm install ss-govern deploy"))
+    pods = here.roll_out(3)
+    zones = [each["metadata"]["labels"]["topology.kubernetes.io/zone"] for each in pods.values()]
+    assert sorted(zones) == ["a", "b", "c"]
+    here.settle(lambda: here.pods("ss-govern-collector"))
+
+    here.run(UPGRADE)
+    assert uids(here.roll_out(3)) == uids(pods)
+    for change in (
+        documented("settings.session.ttl_ms"),
+        """kubectl patch secret ss-govern -p '{"stringData":{"cluster.toml":"2"}}';""" + UPGRADE,
+    ):
+        here.run(change)
+        before, pods = pods, here.roll_out(3)
+        assert not uids(before) & uids(pods)
+
+    here.run(documented("--set replicas=5"))
+    grown = here.roll_out(5)
+    assert uids(pods) < uids(grown)
+    assert len({each["spec"]["nodeName"] for each in grown.values()}) == 5
+    forgetful = here.attempt(f"helm upgrade ss-govern {CHART} --set {IMAGE}")
+    assert "cluster leave ss-govern-3 ss-govern-4 --wait" in forgetful.stderr
+    here.report("ss-govern-4", is_ready=False)
+    here.run(documented("--set replicas=4"))
+    assert uids(here.roll_out(4)) < uids(grown)
+
+    here.run("helm uninstall ss-govern")
+    assert len(plane.items(f"{here.core}/persistentvolumeclaims")) == 6
+
+
+def test_everything_is_admitted(plane: ControlPlane) -> None:
+    """With all parts on, every pod is scheduled, and each Service selects only its own pods."""
+    here = plane.namespace("all")
+    more = (
+        "fullnameOverride=sg,zoneLookup=true,external.domain=sg.example",
+        "sync.enabled=true,sync.name=east,sync.tokenSecret=sync,sync.export={legacy-*}",
+    )
+    settings = " ".join(f"--set '{each}'" for each in (IMAGE, *EVERYTHING, *more))
+    here.run(f"helm install other {CHART} {settings}")
+
+    def sizes() -> dict[str, int]:
+        slices = plane.items("/apis/discovery.k8s.io/v1/namespaces/all/endpointslices").values()
+        name = "kubernetes.io/service-name"
+        return {it["metadata"]["labels"][name]: len(it["endpoints"] or ()) for it in slices}
+
+    alone = dict.fromkeys(["sg-0", "sg-1", "sg-2", "sg-collector", "sg-collector-0"], 1)
+    wanted = {"sg": 3, "sg-nodes": 3, "sg-gateway": 2, **alone}
+    here.settle(lambda: sizes() == wanted and here.pods("sg-sync"))
+    ports = plane.items(f"{here.core}/services")["sg"]["spec"]["ports"]
+    assert sorted(it["port"] for it in ports) == [
+        2181,
+        7420,
+        7421,
+        8500,
+        8600,
+        8600,
+        8761,
+        8848,
+        9848,
+    ]
+
+    kubeconfig = plane.kubeconfig_of({"token": here.token_of("sg")}, "all")
+    done = run_forked("kubernetes", "zone", "host-3", "--kubeconfig", str(kubeconfig))
+    assert done.stdout.strip() == ZONES["host-3"], done.stderr
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_released_manifest_upgrades_in_place(plane: ControlPlane, release: str) -> None:
+    """Five nodes keep their volumes and their address under `apply`, and then under Helm."""
+    here = plane.namespace(f"from-{release.replace('.', '-')}")
+    show = ["git", "show", f"{RELEASES[release]}:deploy/kubernetes/ss-govern.yaml"]
+    old = subprocess.run(show, cwd=ROOT, capture_output=True, text=True, check=False)
+    if old.returncode:
+        pytest.skip("the repository's history is missing")
+    here.run("kubectl apply -f -; kubectl scale statefulset ss-govern --replicas=5", old.stdout)
+    pods = here.roll_out(5)
+
+    def kept() -> set[str]:
+        claims = plane.items(f"{here.core}/persistentvolumeclaims")
+        return uids(claims) | uids(plane.items(f"{here.core}/services"))
+
+    before = kept()
+    if release == "0.2.0":
+        here.run(documented("kubectl annotate"))
+    here.run("kubectl apply -f deploy/kubernetes/")
+    assert not uids(pods) & uids(here.roll_out(5))
+
+    adopt = documented("--take-ownership")
+    assert "would delete nodes" in here.attempt(adopt.replace("replicas=N", "replicas=3")).stderr
+    here.run(adopt.replace("replicas=N", "replicas=5"))
+    here.roll_out(5)
+    here.run(f"{UPGRADE} --set replicas=6 --force-conflicts")
+    here.roll_out(6)
+    assert before < kept()
+
+
+def test_the_pods_run_with_tls_and_tokens(tmp_path: Path) -> None:
+    """Nodes, the collector and the gateway start from their rendered commands, and serve."""
+    found = manifests(render(*EVERYTHING).stdout)
+    nodes = [f"ss-govern-{number}" for number in range(3)]
+    collector, gateway = "ss-govern-collector-0", "ss-govern-gateway-a"
+    command = [sys.executable, "-m", "ssgovern.cli.main"]
+    names = "*.ss-govern-nodes.test.svc,*.ss-govern-collector.test.svc"
+    for arguments in (
+        ["access", "init", "--cluster", "--write", "shared"],
+        ["tls", "init", "--out", "tls", "--hosts", names, "--hosts", "shop.example"],
+    ):
+        subprocess.run([*command, *arguments], cwd=tmp_path, check=True)
+    tls = files_in(tmp_path / "tls")
+    secrets = {
+        "ss-govern": files_in(tmp_path / "shared"),
+        "ss-govern-tls": {
+            "tls.crt": tls["node-1.pem"],
+            "tls.key": tls["node-1.key"],
+            "ca.crt": tls["ca.pem"],
+        },
+        "shop-tls": {"tls.crt": tls["node-2.pem"], "tls.key": tls["node-2.key"]},
+    }
+    hosts = Hosts(5)
+    pods = Pods(tmp_path, hosts, found, [*nodes, collector, gateway], secrets)
+
+    def admin(line: str, given: str = "") -> str:
+        return pods.exec(nodes[0], "sh", "-ec", line, given=given)
+
+    try:
+        if reason := hosts.build():
+            pytest.skip(f"may not make a network: {reason}")
+        pods.start(*nodes)
+        wait_until(lambda: all(map(pods.is_ready, nodes)), pods.logs, WAIT_S)
+        status = json.loads(admin("ss-govern cluster status --json"))
+        places = [(each["machine"], each["zone"]) for each in status["nodes"]]
+        assert places == [(f"host-{number}",) * 2 for number in (1, 2, 3)]
+        with hosts.on(5):
+            for each in found["Service", "ss-govern"]["spec"]["ports"]:
+                if each["protocol"] == "TCP":
+                    socket.create_connection((hosts.address(1), each["port"]), 30).close()
+
+        admin("ss-govern access tokens create --role admin")
+        admin(documented("roles set gateway").partition(" -- ")[2])
+        for name, role in (("collector", "telemetry-collector"), ("gateway", "gateway")):
+            secrets[name] = {"token": admin(f"ss-govern access tokens create --role {role}")}
+        pods.start(collector, gateway)
+        entry = {"match": {"path": "/hello"}, "answer": {"body": "hello"}, "https-only": True}
+        rules = json.dumps({"kind": "entry", "service": "gateway", "rules": [entry]})
+        admin("cat > shop.yaml; ss-govern rules apply shop.yaml", rules)
+        wait_until(lambda: pods.is_ready(collector) and pods.is_ready(gateway), pods.logs, WAIT_S)
+
+        trust = ssl.create_default_context(cadata=tls["ca.pem"])
+        with hosts.on(1), httpx.Client(verify=trust, trust_env=False, timeout=30) as http:
+            url, host = f"://{hosts.address(5)}/hello", {"host": "shop.example"}
+            wait_until(lambda: http.get(f"http{url}").status_code == 308, pods.logs, WAIT_S)
+            target = httpx.URL(http.get(f"http{url}", headers=host).headers["location"])
+            assert target == "https://shop.example/hello"
+            answer = http.get(f"https{url}", extensions={"sni_hostname": "shop.example"})
+            assert answer.text == "hello"
+        services = "ss-govern telemetry services"
+        wait_until(lambda: "gateway" in admin(services), pods.logs, WAIT_S)
+        assert [pods.stop(name) for name in (gateway, collector)] == [0, 0]
+    finally:
+        pods.kill()
+        hosts.remove()
