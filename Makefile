@@ -9,7 +9,7 @@ DEMO_EXIT ?=
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test oldest compat check lint format sim bench docs proto lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: help run test oldest compat check lint format sim bench docs proto manifests lock audit release clean distclean venv venv-dev venv-oldest
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -61,6 +61,10 @@ bench: venv-dev ## Measure against etcd and ZooKeeper, print the table
 docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"
 	@$(BIN)/python scripts/check_docs.py
+
+manifests: venv-dev ## Put the version into the Helm chart, and render deploy/kubernetes/ from it
+	@echo "==> manifests: deploy/"
+	@$(BIN)/python scripts/manifests.py
 
 proto: venv-dev ## Generate the protobuf code from proto/
 	@echo "==> proto: src/ssgovern/wire/pb"

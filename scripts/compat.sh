@@ -14,7 +14,7 @@ cd "$(dirname "$0")/.."
 # Dubbo and Nacos for Python need an interface besides loopback; this one leads nowhere.
 network='ip link set lo up && ip link add eth0 type veth peer name end0 &&
     ip addr add 10.99.0.1/32 dev eth0 && ip link set eth0 up && ip link set end0 up'
-namespace=(unshare --net --map-root-user)
+namespace=(unshare --net --mount --map-root-user)
 tests=(.venv/bin/pytest -v tests/compat "$@")
 
 if "${namespace[@]}" sh -c "$network" 2>/dev/null; then
