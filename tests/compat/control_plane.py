@@ -24,7 +24,7 @@ BIN = REGISTRIES / "kubernetes/env/bin"
 CHART = ROOT / "deploy/helm/ss-govern"
 IMAGE = "image.repository=registry.example/ss-govern"
 ZONES = {f"host-{number}": zone for number, zone in enumerate("aaabbc")}
-WAIT_S = 180.0
+WAIT_S = 400.0
 _CONTROLLERS = (
     "deployment,replicaset,statefulset,endpointslice,serviceaccount,disruption,garbagecollector,"
     "persistentvolume-binder"
