@@ -20,8 +20,10 @@ from pages import INSTALLED
 from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
 from waiting import wait_until
 
+import ssgovern
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.ids import shard_of_domain
+from ssgovern.client.values import ClusterStatus
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 pytestmark = pytest.mark.skipif(
@@ -29,7 +31,8 @@ pytestmark = pytest.mark.skipif(
     reason="needs Java and a network namespace",
 )
 PORTS = {1: 8091, 2: 8092, 3: 8093}
-REGISTRIES = ("--nacos-port", "8848", "--eureka-port", "8761", "--consul-port", "8500")
+REGISTRIES = {"nacos": 8848, "eureka": 8761, "consul": 8500}
+"""The ports of the first node; the others follow."""
 JAVA = (
     "exec java -Xmx200m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none "
     "-Dfile.encoding=UTF-8 --add-opens java.base/java.lang=ALL-UNNAMED"
@@ -103,6 +106,18 @@ class Site:
         wait_until(lambda: all(map(is_listening, PORTS.values())), seconds=START_S_MAX)
         return found
 
+    def until_replaced(self, number: int) -> None:
+        """Wait until the other nodes have taken over a node's shards."""
+
+        def is_replaced(status: ClusterStatus) -> bool:
+            return not any(each.node_id == number and each.primaries for each in status.nodes)
+
+        async def wait() -> None:
+            async with ssgovern.connect(self.cluster.except_for(number)) as registry:
+                await until_status(registry, is_replaced, START_S_MAX)
+
+        asyncio.run(wait())
+
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
@@ -110,7 +125,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     cluster = Cluster(home, 3)
     for number, node in cluster.nodes.items():
         node.arguments += ("--seata-port", str(PORTS[number]))
-    cluster.nodes[3].arguments += REGISTRIES
+        for name, port in REGISTRIES.items():
+            node.arguments += (f"--{name}-port", str(port + number - 1))
     cluster.start()
     programs: list[Program] = []
     try:
@@ -203,7 +219,7 @@ class Banks:
     def committed(self) -> set[str]:
         return {transfer for each in self._started for transfer in each.printed("committed")}
 
-    def until_more(self, transfers: int = 20) -> None:
+    def until_more(self, transfers: int = 15) -> None:
         """Wait until each bank has committed more transfers."""
 
         def has_more(program: Program, before: int) -> bool:
@@ -234,10 +250,11 @@ def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
         banks.start(name)
     banks.until_more()
 
-    primary = site.cluster.nodes[site.until_whole()]
-    primary.send(signal.SIGSTOP)
-    banks.until_more(3)
-    primary.send(signal.SIGCONT)
+    paused = site.until_whole()
+    site.cluster.nodes[paused].send(signal.SIGSTOP)
+    site.until_replaced(paused)
+    site.cluster.nodes[paused].send(signal.SIGCONT)
+    banks.until_more(5)
 
     failed = len(banks.running["west"].printed("failed"))
     banks.running["east"].send(signal.SIGSTOP)

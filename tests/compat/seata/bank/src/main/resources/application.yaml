@@ -12,7 +12,7 @@ server.port: 8051
 seata:
   registry:
     type: eureka
-    eureka.service-url: http://127.0.0.1:8761/eureka
+    eureka.service-url: http://127.0.0.1:8761/eureka,http://127.0.0.1:8762/eureka,http://127.0.0.1:8763/eureka
   service.vgroup-mapping.east_tx_group: default
 ---
 spring.config.activate.on-profile: west
@@ -21,7 +21,7 @@ server.port: 8052
 seata:
   registry:
     type: nacos
-    nacos.server-addr: 127.0.0.1:8848
+    nacos.server-addr: 127.0.0.1:8848,127.0.0.1:8849,127.0.0.1:8850
   config:
     type: nacos
-    nacos.server-addr: 127.0.0.1:8848
+    nacos.server-addr: 127.0.0.1:8848,127.0.0.1:8849,127.0.0.1:8850
