@@ -1,0 +1,129 @@
+"""Spring applications with the starter, and Python services beside them, as processes."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from forked import run_forked
+from install_spring import BUILT
+from processes import free_port
+from proxies import Site, running_site
+from waiting import wait_until
+
+needs_spring = pytest.mark.skipif(not BUILT.exists(), reason="the Spring starter is not built")
+
+START_S = 400.0
+JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m")
+_WITHOUT = {"Clients": "gateway", "Edge": "tomcat(?!-embed-el)|webmvc|servlet|feign"}
+"""The libraries that each probe runs without, which also shows that they are optional."""
+
+
+class Program:
+    """A process that serves on a port."""
+
+    def __init__(self, command: list[str], port: int, log: Path, env: Mapping[str, str]) -> None:
+        self.port, self._log = port, log
+        with log.open("wb") as file:
+            self.process = subprocess.Popen(command, stdout=file, stderr=file, env=env)
+
+    def said(self) -> str:
+        return self._log.read_text()
+
+    def registered(self) -> Program:
+        """Wait until the starter has registered it."""
+        mark = "Registrar", ": registered "
+
+        def is_over() -> bool:
+            return all(each in self.said() for each in mark) or self.process.poll() is not None
+
+        wait_until(is_over, self.said, seconds=START_S)
+        assert self.process.poll() is None, self.said()
+        return self
+
+    def stop(self) -> str:
+        """Stop it as a deployment does, and return its output."""
+        self.process.send_signal(signal.SIGTERM)
+        self.process.wait(START_S)
+        return self.said()
+
+
+class SpringSite:
+    """A node with its HTTP port, and programs that are killed at the end."""
+
+    def __init__(self, site: Site) -> None:
+        self.site = site
+        self.http_port = free_port()
+        site.env["SS_GOVERN_TIMEOUT"] = "60"
+        self.programs: list[Program] = []
+
+    def restart_node(self, *arguments: str) -> None:
+        site = self.site
+        site.node.kill()
+        site.node.arguments = ("--http-port", str(self.http_port), *arguments)
+        site.node.start()
+        wait_until(
+            lambda: run_forked("status", env=site.env).returncode == 0, site.node.said, START_S
+        )
+
+    def start(self, port: int, *command: object, **env: str) -> Program:
+        log = self.site.path / f"program-{len(self.programs)}.log"
+        self.programs.append(Program([*map(str, command)], port, log, self.site.env | env))
+        return self.programs[-1]
+
+    def spring(self, command: list[object], *settings: str, **env: str) -> Program:
+        port = free_port()
+        given = {"server.port": port, "server.address": "127.0.0.1"}
+        given |= {"ssgovern.server": f"127.0.0.1:{self.http_port}"}
+        given |= dict(each.split("=", 1) for each in settings)
+        return self.start(port, *JAVA, *command, *(f"--{k}={v}" for k, v in given.items()), **env)
+
+    def probe(self, release: str, main: str, *settings: str) -> Program:
+        target = BUILT / release / "target"
+        jars = [e for e in target.glob("dependency/*") if not re.search(_WITHOUT[main], e.name)]
+        path = ":".join(map(str, [target / "classes", *sorted(jars)]))
+        name = f"spring.application.name={main.lower()}"
+        quiet = "spring.cloud.inetutils.ignored-interfaces=.*"
+        return self.spring(["-cp", path, f"probe.{main}"], name, quiet, *settings)
+
+    def python(self, service: str, *urls: str) -> None:
+        """Start a service with one instance in the lane `gray`, and one in none."""
+        script = Path(__file__).parent / "spring/hop.py"
+        for lane in ("", "gray"):
+            port = free_port()
+            last = self.start(port, sys.executable, script, service, port, lane, *urls)
+        wait_until(lambda: len(self.instances(service)) == 2, last.said, START_S)
+
+    def instances(self, service: str) -> list[dict[str, object]]:
+        done = run_forked("get", service, "--json", env=self.site.env)
+        return json.loads(done.stdout)["instances"] if done.returncode == 0 else []
+
+    @contextmanager
+    def programs_of_a_test(self) -> Iterator[None]:
+        """Stop the programs that a block has started."""
+        before = len(self.programs)
+        try:
+            yield
+        finally:
+            for each in self.programs[before:]:
+                print(each.stop()[-3000:])
+
+
+@contextmanager
+def spring_site(*arguments: str) -> Iterator[SpringSite]:
+    with running_site() as site:
+        spring = SpringSite(site)
+        try:
+            spring.restart_node(*arguments)
+            yield spring
+        finally:
+            for each in spring.programs:
+                each.process.kill()
+                each.process.wait()

@@ -1,0 +1,129 @@
+"""Every HTTP client of Spring under the starter, with Boot 3 and 4, and with nodes that fail."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from certificates import Papers
+from clusters import Cluster, is_whole, until_status
+from forked import run_forked
+from install_spring import RELEASES
+from processes import NodeProcess, free_port
+from proxies import Traffic, get
+from spring_programs import START_S, SpringSite, needs_spring, spring_site
+from waiting import wait_until
+
+pytestmark = [needs_spring, pytest.mark.timeout(900)]
+
+_CLIENTS = ("template", "rest", "web", "feign", "async")
+_LANE = "{kind: lane, name: gray, enter: [{at: [clients, edge], match: {headers: {x-user: qa}}}]}"
+_SWITCH = "{kind: switch, service: stock, rules: [{name: s, answer: {status: 200, body: closed}}]}"
+_BASE, _GRAY = (200, "stock-base[]"), (200, "stock-gray[gray]")
+_ROUTE = "spring.cloud.gateway.server.webflux.routes[0]"
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[SpringSite]:
+    with spring_site() as spring:
+        spring.site.apply(_LANE, _SWITCH, options="")
+        spring.python("stock")
+        yield spring
+
+
+@pytest.fixture
+def spring(running: SpringSite) -> Iterator[SpringSite]:
+    with running.programs_of_a_test():
+        yield running
+
+
+def obeys_the_switch(spring: SpringSite, port: int, *paths: str) -> None:
+    """The very first call after `--wait` obeys."""
+    for is_on, expected in (("true", (200, "closed")), ("false", _BASE)):
+        spring.site.apply(_SWITCH.replace("name: s", f"name: s, on: {is_on}"))
+        assert [get(port, each) for each in paths] == [expected] * len(paths)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_each_client_obeys_lanes_and_switches(spring: SpringSite, release: str) -> None:
+    """A lane that a request enters or brings picks the instance, and travels on in headers."""
+    port = spring.probe(release, "Clients").registered().port
+    paths = [f"/{client}/stock" for client in _CLIENTS]
+    for path in paths * 4:
+        assert get(port, path, **{"x-user": "qa"}) == _GRAY, path
+        assert get(port, path) == _BASE, path
+        assert get(port, path, baggage="ssg.lane=gray") == _GRAY, path
+    assert get(port, "/discovery/stock")[1] in ("[clients, stock] 2", "[stock, clients] 2")
+    assert get(port, "/template/absent")[0] == 500
+    obeys_the_switch(spring, port, *paths)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_spring_cloud_gateway_assigns_lanes(spring: SpringSite, release: str) -> None:
+    """At the edge, rules put a request into a lane, and its own claim does not."""
+    route = f"{_ROUTE}.id=all", f"{_ROUTE}.uri=lb://stock", f"{_ROUTE}.predicates[0]=Path=/**"
+    port = spring.probe(release, "Edge", *route, "ssgovern.trust-lane=false").registered().port
+    for _ in range(8):
+        assert get(port, **{"x-user": "qa"}) == _GRAY
+        assert get(port, baggage="ssg.lane=gray", **{"service-lane": "gray"}) == _BASE
+    obeys_the_switch(spring, port, "/")
+
+
+def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path) -> None:
+    """No call fails while each node dies in turn and then all do, and rules arrive meanwhile."""
+    made = json.loads(run_forked("access", "init", "--cluster", "--json").stdout)
+    certificates, ports = Papers(tmp_path / "tls"), {n: free_port() for n in (1, 2, 3)}
+    secured = ("--access-admin-token-hash", made["admin_token_hash"], *certificates.arguments())
+    cluster = Cluster(tmp_path, 3, 0, *secured, "--cluster-secret", secrets.token_hex(32))
+    for number, node in cluster.nodes.items():
+        node.arguments += ("--http-port", str(ports[number]))
+
+    async def until_whole() -> None:
+        async with cluster.connect(tls=str(certificates.ca), token=made["token"]) as registry:
+            await until_status(registry, is_whole(3), START_S)
+
+    def switch(*, on: bool) -> None:
+        rule = _SWITCH.replace("name: s", f"name: s, on: {str(on).lower()}")
+        command = ("rules", "apply", "-")
+        wait_until(lambda: not run_forked(*command, typed=rule, env=env).returncode, str, START_S)
+        expected = (200, "closed") if on else _BASE
+        wait_until(lambda: get(caller.port, "/template/stock") == expected, caller.said, START_S)
+
+    def restart(*nodes: NodeProcess) -> None:
+        for each in nodes:
+            each.start()
+        asyncio.run(until_whole())
+
+    with spring_site() as spring:
+        spring.site.node.kill()
+        env = spring.site.env
+        env |= {"SS_GOVERN_SERVER": ",".join(cluster.addresses), "SS_GOVERN_NAMESPACE": "prod"}
+        env |= {"SS_GOVERN_TOKEN": made["token"], "SS_GOVERN_TLS_CA": str(certificates.ca)}
+        try:
+            caller = spring.probe(
+                *("boot3", "Clients", "ssgovern.namespace=prod", "ssgovern.ssl-bundle=nodes"),
+                f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}",
+                f"spring.ssl.bundle.pem.nodes.truststore.certificate=file:{certificates.ca}",
+            )
+            restart(*cluster.nodes.values())
+            spring.python("stock")
+            caller.registered()
+            with Traffic(caller.port, "/template/stock") as traffic:
+                for number, node in cluster.nodes.items():
+                    node.kill()
+                    switch(on=number != 2)
+                    restart(node)
+                switch(on=False)
+                cluster.kill()
+                wait_until(lambda: "cannot follow" in caller.said(), caller.said, START_S)
+                traffic.goes_on()
+                restart(*cluster.nodes.values())
+                switch(on=True)
+            wait_until(lambda: bool(spring.instances("clients")), caller.said, START_S)
+            assert made["token"] not in caller.said()
+        finally:
+            cluster.kill()
