@@ -8,6 +8,7 @@ cd "$(dirname "$0")/.."
 .venv/bin/python tests/compat/install_telemetry.py
 .venv/bin/python tests/compat/install_registries.py
 .venv/bin/python tests/compat/install_zookeeper.py
+.venv/bin/python tests/compat/install_sign_on.py
 .venv/bin/python tests/compat/install_seata.py
 
 # In a network namespace the usual ports are free, and no library can reach another machine.

@@ -439,6 +439,13 @@ HTTP_LOGIN_ATTEMPTS_MAX = 10_000
 """Users and addresses whose failed logins are remembered."""
 
 # --- access -------------------------------------------------------------------------------
+SIGN_ON_MS = 10 * 60_000
+"""How long a person may take at the provider of single sign-on."""
+SIGN_ON_PROVIDER_MS = 15_000
+SIGN_ON_ANSWER_BYTES_MAX = 1 << 20
+SIGN_ONS_MAX = 32
+"""Exchanges with the provider at the same time. Anybody can start one."""
+
 ACCESS_USERS_MAX = 1_000
 ACCESS_TOKENS_MAX = 10_000
 ACCESS_TOKENS_FORGOTTEN_MAX = 100

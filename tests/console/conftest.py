@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from console_site import Site, browser_path
-from playwright.sync_api import Browser, Page, sync_playwright
+from browsers import chromium
+from console_site import Site
+from playwright.sync_api import Browser, Page
 
 WAIT_MS = 90_000.0
 """A node compiles all templates for its first page, which takes long on a loaded machine."""
@@ -24,16 +25,8 @@ def _no_thread_left() -> None:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    path = browser_path()
-    if path is None:
-        pytest.skip("no Chromium here: name one with CHROMIUM, or install the package chromium")
-    with sync_playwright() as playwright:
-        # Chromium's sandbox does not work as root; keep it for other users.
-        browser = playwright.chromium.launch(
-            executable_path=path, chromium_sandbox=os.geteuid() != 0
-        )
-        yield browser
-        browser.close()
+    with chromium() as started:
+        yield started
 
 
 @pytest.fixture(scope="module")

@@ -2,30 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import socket
 from pathlib import Path
 
 from clusters import Cluster
 from processes import free_port
 from waiting import wait_until
-
-
-def browser_path() -> str | None:
-    """Return the path of an installed browser, or None.
-
-    The headless shell is preferred: it has the same engine but does not render a browser window.
-    """
-    named = os.environ.get("CHROMIUM")
-    return named or next(
-        (
-            found
-            for name in ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
-            if (found := shutil.which(name))
-        ),
-        None,
-    )
 
 
 class Site:

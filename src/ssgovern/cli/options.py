@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import os
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Concatenate, ParamSpec, TypeVar
@@ -12,7 +13,8 @@ import click
 
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import print_json
-from ssgovern.client.connecting.credentials import read_token
+from ssgovern.cli.saved_logins import saved_token
+from ssgovern.client.connecting.credentials import FILE_VARIABLE, VARIABLE, read_token
 from ssgovern.client.connecting.tls import Tls, TlsOption
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
@@ -70,11 +72,15 @@ def tls_of(options: dict[str, object]) -> TlsOption:
     return Tls(ca, cert, key) if use_tls or ca or cert or key else False
 
 
-def _token(given: object, file: object) -> str | None:
-    """Return the token from the options, or None to let the SDK read the environment."""
+def _token(given: object, file: object, server: str) -> str | None:
+    """Return the token of the options or a login; None lets the SDK read the environment."""
     if given:
         return str(given)
-    return read_token(str(file)) if file else None
+    if file:
+        return read_token(str(file))
+    return (
+        None if os.environ.get(VARIABLE) or os.environ.get(FILE_VARIABLE) else saved_token(server)
+    )
 
 
 def client_command(
@@ -131,13 +137,14 @@ def client_command(
     @functools.wraps(function)
     def wrapped(*args: P.args, **kwargs: P.kwargs) -> int:
         options: dict[str, object] = dict(kwargs)
+        server = str(options.pop("server"))
         target = Target(
-            server=str(options.pop("server")),
+            server=server,
             namespace=str(options.pop("namespace")),
             group=None if (group := options.pop("group")) is None else str(group),
             timeout_s=float(str(options.pop("timeout"))),
             tls=tls_of(options),
-            token=_token(options.pop("token"), options.pop("token_file")),
+            token=_token(options.pop("token"), options.pop("token_file"), server),
             json=bool(options.pop("as_json")),
             debug=bool(options.pop("debug")),
         )

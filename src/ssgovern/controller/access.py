@@ -23,6 +23,8 @@ ADMIN = "admin"
 ACTIONS = (*(action for each in capabilities().values() for action in each.actions), ADMIN)
 """All actions that a role can grant, in display order. No action implies another."""
 ANY = "*"
+SIGNED_ON = "sso:"
+"""The start of `password_hash` for a person who uses single sign-on; no password matches it."""
 TOKEN_HASH_BYTES = 32
 _PER_PART = 100
 """The maximum number of users or tokens in one log entry. Each takes at most 2 KiB."""
@@ -312,6 +314,8 @@ def _has_admin(state: AccessState) -> bool:
     users = (
         ADMIN in user.roles and user.password_hash and not user.disabled
         for user in state.users.values()
+        # The provider may be down.
+        if not user.password_hash.startswith(SIGNED_ON)
     )
     tokens = (
         ADMIN in state.roles_of(token) and not token.revoked and not token.expires_at_ms

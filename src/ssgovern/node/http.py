@@ -69,6 +69,11 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         secure=node.tls is not None or outside.is_secure,
         audit=node.audit,
     )
+    if whole.sso.issuer:
+        # Imported here, because its libraries add to the start of every other node.
+        from ssgovern.node.access.sign_on import offer_sign_on
+
+        offer_sign_on(gate, whole, node.access_commands, runtime)
     console = Console(backend, runtime.wall_ms, gate, outside)
     hosts = _names(whole) if whole.listen.insecure or not reached else None
     front = HttpApp(backend, hosts, console, gate, outside, reached=reached)

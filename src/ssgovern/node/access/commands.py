@@ -117,9 +117,12 @@ class AccessCommands:
             wanted.token.id, wanted.token.hash = made.id, made.hash
             wanted.token.created_at_ms = wanted.time_ms
             wanted.token.revoked = False
+        return native_pb2.AccessResponse(sentence=await self.commit(wanted), token=text)
+
+    async def commit(self, request: native_pb2.AccessRequest) -> str:
+        """Commit a change that this node has made itself, hashes included; return its summary."""
         async with self._lock:
-            sentence = await self._decide(wanted)
-        return native_pb2.AccessResponse(sentence=sentence, token=text)
+            return await self._decide(request)
 
     async def _hash(self, user: native_pb2.AccessUserChange) -> None:
         if user.HasField("password_hash"):

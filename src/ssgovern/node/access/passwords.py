@@ -10,6 +10,7 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
 from ssgovern import limits
+from ssgovern.controller.access import SIGNED_ON
 from ssgovern.errors import OverloadedError
 from ssgovern.service.access import check_password
 
@@ -65,6 +66,8 @@ class Passwords:
         """Verify a password; an empty hash never matches. Raises OverloadedError."""
         if len(password.encode()) > limits.ACCESS_PASSWORD_BYTES_MAX:
             return False
+        # Like an unknown user, so that the response time does not reveal who has signed on.
+        hashed = "" if hashed.startswith(SIGNED_ON) else hashed
         return bool(await self._run(_verify, hashed, password))
 
     async def _run(self, function: object, *args: str) -> object:

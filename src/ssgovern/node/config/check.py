@@ -59,6 +59,7 @@ def contradictions(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFaul
     """Yield conflicts between keys. `effective` omits keys that are invalid on their own."""
     yield from _http(effective)
     yield from _tls(effective)
+    yield from _sso(effective)
     yield from _heartbeats(effective)
     clustered = [effective.get(name) for name in ("cluster.candidates", "cluster.join")]
     if any(item is not None and item.value for item in clustered):
@@ -92,6 +93,14 @@ def _tls(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     if auth.value != "none" and not (cert.value and ca.value):
         problem = "needs tls.cert, tls.key, and tls.ca: the CA that signs those certificates"
         yield fault_of("tls.client_auth", auth, problem)
+
+
+def _sso(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
+    issuer = effective.get("sso.issuer")
+    for name in ("sso.client_id", "sso.roles", "http.public_url"):
+        needed = effective.get(name)
+        if issuer and issuer.value and needed and not needed.value:
+            yield fault_of("sso.issuer", issuer, f"single sign-on needs {name}: set that, too")
 
 
 def _heartbeats(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:

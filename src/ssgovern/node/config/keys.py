@@ -293,6 +293,62 @@ class AccessConfig(Section):
     ] = ""
 
 
+class SsoConfig(Section):
+    """`[sso]`: single sign-on by OpenID Connect."""
+
+    issuer: Annotated[
+        str,
+        AfterValidator(values.issuer),
+        Allowed("the provider's https:// URL; http:// only on loopback"),
+        Field(description="the OpenID Connect provider; turns single sign-on on"),
+    ] = ""
+    client_id: Annotated[
+        str, Allowed("text"), Field(description="this cluster's client id at the provider")
+    ] = ""
+    client_secret: Annotated[
+        str,
+        Allowed("text"),
+        Field(
+            exclude=True,
+            repr=False,
+            description="none for a public client; better sso.client_secret_file",
+        ),
+    ] = ""
+    client_secret_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="file that holds the client secret, and nothing else"),
+    ] = ""
+    roles: Annotated[
+        str,
+        AfterValidator(values.sso_roles),
+        Allowed("ROLE=GROUP, separated by semicolons or lines; the group * is everybody"),
+        Field(description="which group gives which role: admin=platform;reader=*"),
+    ] = ""
+    scopes: Annotated[
+        str,
+        Allowed("scopes, separated by spaces or commas", several=True),
+        Field(description="what to ask for besides openid; some providers need groups"),
+    ] = "profile email"
+    groups_claim: Annotated[
+        str,
+        Allowed("a claim's name, or a path such as realm_access.roles"),
+        Field(description="the claim that lists a person's groups"),
+    ] = "groups"
+    name_claim: Annotated[
+        str,
+        Allowed("a claim's name"),
+        Field(description="the claim that names a new user; empty: preferred_username or email"),
+    ] = ""
+    ca: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="CAs of the provider's certificate, in PEM; empty: the system's"),
+    ] = ""
+
+
 class SessionConfig(Section):
     """`[session]`: client heartbeats and expiry."""
 
@@ -417,6 +473,7 @@ class ServerConfig(Section):
         ),
     ] = 1
     access: AccessConfig = Field(default_factory=AccessConfig)
+    sso: SsoConfig = Field(default_factory=SsoConfig)
     session: SessionConfig = Field(default_factory=SessionConfig)
     protection: ProtectionConfig = Field(default_factory=ProtectionConfig)
     persistent: PersistentConfig = Field(default_factory=PersistentConfig)

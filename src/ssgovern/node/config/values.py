@@ -10,11 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from ipaddress import ip_network
+from urllib.parse import urlsplit
 
 from ssgovern import text
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey, check_name
-from ssgovern.model.hosts import is_url, port_in, without_brackets
+from ssgovern.model.hosts import is_loopback, is_url, port_in, without_brackets
 from ssgovern.model.origins import origin_of
 from ssgovern.node.config.topology import parse_address, parse_candidates, parse_seeds
 from ssgovern.service.lost import RetentionRule
@@ -136,6 +137,30 @@ def role_names(text: str) -> str:
 def public_url(text: str) -> str:
     """Normalize the console's URL to a browser origin."""
     return origin_of(text) if text else ""
+
+
+def issuer(text: str) -> str:
+    """Check a provider's URL, and accept that of its metadata too."""
+    text = bare(text).removesuffix("/.well-known/openid-configuration")
+    url = urlsplit(text)
+    is_local = url.scheme == "http" and is_loopback(url.hostname or "")
+    if text and not (url.hostname and not url.query and (url.scheme == "https" or is_local)):
+        raise ValueError
+    return text
+
+
+def roles_by_group(text: str) -> list[tuple[str, str]]:
+    """Parse pairs of role and group. A group may be an LDAP name, with commas and equals signs."""
+    entries = [each.partition("=") for each in re.split(r"[;\n]", bare(text)) if each.strip()]
+    pairs = [(role.strip(), group.strip()) for role, _, group in entries]
+    if not all(map(all, pairs)):
+        raise ValueError
+    return pairs
+
+
+def sso_roles(text: str) -> str:
+    """Check pairs of role and group, and join them by semicolons."""
+    return ";".join(map("=".join, roles_by_group(text)))
 
 
 def networks(text: str) -> str:

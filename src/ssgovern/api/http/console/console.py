@@ -63,7 +63,7 @@ from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.capability import as_component
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registering.registrar import InstanceRef
-from ssgovern.controller.access import ACTIONS, BUILT_IN, EMPTY_ACCESS, AccessState
+from ssgovern.controller.access import ACTIONS, BUILT_IN, EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -304,12 +304,14 @@ class Console:
         other = "en" if call.renderer.language == "zh" else "zh"
         query = {name: value for name, value in call.query.items() if name != "lang"}
         status = self._backend.status() if not self._backend.not_ready() else None
+        hashed = "" if self._gate is None else self._gate.access.password_hash(user_of(call))
         return {
             "page": page,
             "here": menu or page,
             "nav": _nav(may_read=is_granted(call, "read")),
             "who": call.renderer.say("open_access") if call.who is None else call.who.name,
             "can_log_out": call.who is not None,
+            "has_password": not hashed.startswith(SIGNED_ON),
             "csrf": "" if self._gate is None else self._gate.csrf(call.headers),
             "switch_query": urlencode({**query, "lang": other}),
             "node_name": status.node_name if status else "",

@@ -30,7 +30,7 @@ from ssgovern.api.http.listening import ListenerLeft, Listeners
 from ssgovern.api.http.openapi import openapi_document
 from ssgovern.api.http.operation import Operation
 from ssgovern.api.http.operations import DOCUMENT_PATH, OPERATIONS
-from ssgovern.api.http.port.auth import LOGIN_PATH, LOGOUT_PATH, Gate, log_in_address
+from ssgovern.api.http.port.auth import LOGIN_PATH, LOGOUT_PATH, SIGN_ON_PATH, Gate, log_in_address
 from ssgovern.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES, RefusedError, refusal
@@ -177,7 +177,9 @@ class HttpApp:
     ) -> None:
         self._check_host(headers)
         gate = self._gate
-        if gate is not None and raw_path in (LOGIN_PATH, LOGOUT_PATH):
+        if gate is not None and (
+            raw_path in (LOGIN_PATH, LOGOUT_PATH) or raw_path.startswith(SIGN_ON_PATH)
+        ):
             if scope["method"] not in _READING:
                 self._outside.check_origin(headers)
             if raw_path == LOGOUT_PATH:

@@ -14,7 +14,7 @@ import hashlib
 import hmac
 import re
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from html import escape
 from typing import NamedTuple, Protocol
@@ -44,13 +44,11 @@ from ssgovern.service.access import Access, Principal
 from ssgovern.service.audit import Audit, Changed
 
 LOGIN_PATH, LOGOUT_PATH = "/login", "/logout"
+SIGN_ON_PATH = f"{LOGIN_PATH}/sso"
 CSRF_HEADER = "x-csrf-token"
 _COOKIE = "ssgovern-session"
 _SECRET_BYTES = 32
-_POLICY = (
-    "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; "
-    "frame-ancestors 'none'"
-)
+_POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; frame-ancestors 'none'"
 _WRONG = "name or password is wrong"
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """Matches same-origin paths.
@@ -103,7 +101,7 @@ class Gate:
         self._passwords = passwords
         self._wall_ms = wall_ms
         self._random_bytes = random_bytes
-        self._secure = secure
+        self.secure = secure
         self._cookie = f"__Host-{_COOKIE}" if secure else _COOKIE
         self._logged_in: OrderedDict[bytes, _LoggedIn] = OrderedDict()
         self._attempts = Attempts()
@@ -113,6 +111,9 @@ class Gate:
         access.listeners.append(lambda _changed: self._notify())
         self.stylesheet = ""
         """The path of the console's stylesheet, for the log-in page."""
+        self.sign_on: Callable[[str, Mapping[str, str], str, bytes], Awaitable[Reply]] | None = None
+        """Serves single sign-on, if it is configured; takes path, headers, origin and query."""
+        self.sign_on_url = ""
 
     def _notify(self) -> None:
         for listener in self.listeners:
@@ -212,7 +213,7 @@ class Gate:
         """Audit a write or a denied request. Successful renewals and polls are not audited."""
         method = scope["method"]
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
-        # Skip log-ins here: `_note_log_in` audits them, because it knows the user name.
+        # Skip log-ins here: `note_log_in` audits them, because it knows the user name.
         done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)
         reads = method in ("GET", "HEAD") or done
         if self._audit is None or (reads and not refused):
@@ -262,12 +263,16 @@ class Gate:
         query: bytes = b"",
     ) -> Reply:
         """Handle a request for the log-in or log-out path. Raises if it is invalid."""
+        if path.startswith(SIGN_ON_PATH) and method == "GET":
+            if self.sign_on is None:
+                return self.form(404, "Single sign-on is not set up / 未配置单点登录", "/")
+            return await self.sign_on(path, headers, origin, query)
         if path == LOGOUT_PATH and method == "POST":
             return self._log_out(headers)
         if path == LOGIN_PATH and method in ("GET", "HEAD"):
-            return self._page(200, "", _page_wanted(query))
+            return self.form(200, "", page_wanted(query))
         if path == LOGIN_PATH and method == "POST":
-            return await self._log_in(headers, origin, receive, _page_wanted(query))
+            return await self._log_in(headers, origin, receive, page_wanted(query))
         raise InvalidArgumentError(f"{method} is not allowed for {path}", field="method")
 
     async def _log_in(
@@ -281,10 +286,17 @@ class Gate:
         except (UnauthenticatedError, TooManyAttemptsError, UnavailableError) as error:
             if "text/html" not in headers.get("accept", ""):
                 raise
-            self._note_log_in(user, origin, error)
+            self.note_log_in(user, origin, error)
             message = f"{error.message} / {fault('zh', error)}"
-            return self._page(STATUSES[error.code], message, page)
-        self._note_log_in(user, origin)
+            return self.form(STATUSES[error.code], message, page)
+        self.note_log_in(user, origin)
+        cookie = self.begin_log_in(user, hashed)
+        return Reply(
+            303, {"location": page, "set-cookie": cookie, "cache-control": "no-store"}, b""
+        )
+
+    def begin_log_in(self, user: str, hashed: str) -> str:
+        """Log in a user who has been verified; return the value of `Set-Cookie`."""
         secret = self._random_bytes(_SECRET_BYTES).hex()
         csrf = self._random_bytes(_SECRET_BYTES).hex()
         until_ms = self._wall_ms() + limits.HTTP_LOGIN_MS
@@ -294,11 +306,7 @@ class Gate:
             del self._logged_in[key]
         while len(self._logged_in) > limits.HTTP_LOGINS_MAX:
             self._logged_in.popitem(last=False)
-        response_headers = {
-            "location": page,
-            "set-cookie": self._set_cookie(secret, limits.HTTP_LOGIN_COOKIE_MS),
-        }
-        return Reply(303, {**response_headers, "cache-control": "no-store"}, b"")
+        return self._set_cookie(secret, limits.HTTP_LOGIN_COOKIE_MS)
 
     async def confirm(self, user: str, password: str, scope: Scope) -> str:
         """Check the password of a user who is already logged in.
@@ -316,7 +324,8 @@ class Gate:
             return ""
         return hashed
 
-    def _note_log_in(self, user: str, origin: str, error: SsGovernError | None = None) -> None:
+    def note_log_in(self, user: str, origin: str, error: SsGovernError | None = None) -> None:
+        """Audit an attempt to log in."""
         if self._audit is not None:
             who = None if error is not None else self.access.user(user)
             # Record only existing names: users sometimes type their password into the name field.
@@ -344,23 +353,33 @@ class Gate:
         self.access.user(user)
         self._attempts.was_right(attempt)
 
-    def _page(self, status: int, fault: str, page: str) -> Reply:
+    def form(self, status: int, fault: str, page: str) -> Reply:
         """Return the bilingual log-in form. A successful log-in redirects to `page`."""
-        style = f'<link rel="stylesheet" href="{self.stylesheet}">' if self.stylesheet else ""
         alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
-        html = (
-            '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>ss-govern</title>'
-            f'<meta name="viewport" content="width=device-width">{style}</head>'
-            '<body class="alone"><main class="panel login"><h1>ss-govern</h1>'
-            f'{alert}<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
+        link = escape(f"{self.sign_on_url}?{urlencode({'next': page})}")
+        sign_on = f'<p><a class="button" href="{link}">Single sign-on / 单点登录</a></p>'
+        return self.page(
+            status,
+            f"{alert}{sign_on if self.sign_on else ''}"
+            f'<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
             '<input type="text" name="user" autocomplete="username" required autofocus></label>'
             '<label>Password / 密码 <input name="password" type="password" '
             'autocomplete="current-password" required></label>'
-            '<button class="primary">Log in / 登录</button></form></main></body></html>'
+            '<button class="primary">Log in / 登录</button></form>',
+        )
+
+    def page(self, status: int, main: str, *, head: str = "", form_target: str = "'self'") -> Reply:
+        """Return a page without scripts, for a browser that may not be logged in."""
+        style = f'<link rel="stylesheet" href="{self.stylesheet}">' if self.stylesheet else ""
+        html = (
+            '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>ss-govern</title>'
+            f'<meta name="viewport" content="width=device-width">{style}{head}</head>'
+            f'<body class="alone"><main class="panel login"><h1>ss-govern</h1>{main}</main>'
+            "</body></html>"
         )
         headers = {
             "content-type": "text/html; charset=utf-8",
-            "content-security-policy": _POLICY,
+            "content-security-policy": f"{_POLICY}; form-action {form_target}",
             "cache-control": "no-store",
         }
         return Reply(status, headers, html.encode())
@@ -375,7 +394,7 @@ class Gate:
         return Reply(204, response_headers, b"")
 
     def _set_cookie(self, value: str, ms: int) -> str:
-        secure = "; Secure" if self._secure else ""
+        secure = "; Secure" if self.secure else ""
         return (
             f"{self._cookie}={value}; Path=/; HttpOnly; SameSite=Strict; "
             f"Max-Age={ms // 1000}{secure}"
@@ -392,7 +411,7 @@ def _log_in_to(page: str) -> str:
     return f"{LOGIN_PATH}?{urlencode({'next': page})}" if is_page else LOGIN_PATH
 
 
-def _page_wanted(query: bytes) -> str:
+def page_wanted(query: bytes) -> str:
     """Return the page to show after a log-in; `/` unless `next` is a same-origin path."""
     try:
         page = dict(parse_qsl(query.decode("latin-1"), max_num_fields=4)).get("next", "")

@@ -1,0 +1,74 @@
+"""Turns a provider's claims into a user. Pure.
+
+A person is a user whose `password_hash` holds a digest of issuer and subject, so tokens, approvals
+and the audit treat both kinds of user alike. Invariant: a sign-on never changes a user with a
+password or with another subject, whatever name the provider reports.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping, Sequence
+
+from ssgovern import limits
+from ssgovern.controller.access import ANY, SIGNED_ON, AccessState, User
+from ssgovern.errors import PermissionDeniedError
+
+Claims = Mapping[str, object]
+_GROUPS_SHOWN = 20
+
+
+def groups_in(claims: Claims, claim: str) -> list[str] | None:
+    """Return the groups in a claim, whose name may be a dotted path; None if it is missing."""
+    found = claims.get(claim)
+    if found is None:
+        found = claims
+        for part in claim.split("."):
+            found = found.get(part) if isinstance(found, Mapping) else None
+    if isinstance(found, str):
+        return [found]
+    return [each for each in found if isinstance(each, str)] if isinstance(found, list) else None
+
+
+def name_in(claims: Claims, claim: str) -> str:
+    """Return the name for a new user; empty if the claims have none."""
+    values = [claims.get(each) for each in ([claim] if claim else ["preferred_username", "email"])]
+    name = next((each for each in values if isinstance(each, str) and each), "")
+    allowed = "".join(char if char.isalnum() or char in "-_.@" else "_" for char in name)
+    return allowed.encode()[: limits.ACCESS_NAME_BYTES_MAX].decode(errors="ignore")
+
+
+def user_for(
+    state: AccessState,
+    claims: Claims,
+    name: str,
+    groups: Sequence[str],
+    roles_by_group: Sequence[tuple[str, str]],
+) -> User:
+    """Return a person's user, perhaps without roles. Raises PermissionDeniedError."""
+    subject = f"{claims['iss']} {claims['sub']}".encode(errors="replace")
+    mark = SIGNED_ON + hashlib.sha256(subject).hexdigest()
+    # The first name stays, or a disabled person could return by changing it at the provider.
+    known = next((each for each in state.users.values() if each.password_hash == mark), None)
+    if known is not None and known.disabled:
+        raise PermissionDeniedError(f"user {known.name} is disabled")
+    if known is None and not name:
+        raise PermissionDeniedError(
+            "the provider sent no name: an admin must set sso.name_claim or sso.scopes"
+        )
+    if known is None and name in state.users:
+        raise PermissionDeniedError(
+            f"the name {name} belongs to another user: an admin must remove that one first"
+        )
+    roles = {role for role, group in roles_by_group if group == ANY or group in groups}
+    return User(known.name if known else name, mark, tuple(sorted(roles)))
+
+
+def without_role(name: str, groups: Sequence[str] | None, claim: str) -> PermissionDeniedError:
+    """Return the error for a person whose groups give no role."""
+    if groups is None:
+        why = f"the provider sent no claim {claim!r}: an admin must set sso.groups_claim or scopes"
+    else:
+        shown = "; ".join(groups[:_GROUPS_SHOWN]) or "none"
+        why = f"sso.roles names none of the groups that the provider sent ({shown})"
+    return PermissionDeniedError(f"{name} has no role, because {why}")

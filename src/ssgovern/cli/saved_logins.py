@@ -1,0 +1,73 @@
+"""The tokens that `ss-govern login` has saved, in a file that only its owner can read.
+
+Invariant: a token is sent only to the addresses for which it was saved.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from pathlib import Path
+
+import click
+
+from ssgovern.errors import ConfigError
+
+
+def path() -> Path:
+    """Return the file's path."""
+    home = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    return Path(home, "ss-govern", "logins.json")
+
+
+def saved_token(servers: str) -> str | None:
+    """Return the token that was saved for all of these addresses, unless it has expired."""
+    saved = _read()
+    logins = {saved.get(address) for address in _addresses(servers)}
+    login = logins.pop() if len(logins) == 1 else None
+    if login is not None and login[1] <= time.time():
+        click.echo("The saved login has expired: run `ss-govern login`.", err=True)
+        return None
+    return login[0] if login else None
+
+
+def save(servers: str, token: str, until_s: float) -> None:
+    """Save a token, in place of any other for these addresses."""
+    _write(_read() | dict.fromkeys(_addresses(servers), (token, until_s)))
+
+
+def forget(servers: str) -> bool:
+    """Delete the tokens of these addresses, from all addresses; return whether there were any."""
+    saved = _read()
+    logins = [saved[address] for address in _addresses(servers) if address in saved]
+    if logins:
+        _write({address: login for address, login in saved.items() if login not in logins})
+    return bool(logins)
+
+
+def _addresses(servers: str) -> list[str]:
+    return servers.lower().replace(",", " ").split()
+
+
+def _read() -> dict[str, tuple[str, float]]:
+    try:
+        saved = json.loads(path().read_bytes())
+        return {address: (str(token), float(end)) for address, (token, end) in saved.items()}
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        # A service's user often has no home directory, or that of the user who started it.
+        return {}
+    except (OSError, ValueError, TypeError, AttributeError):
+        raise ConfigError(f"{path()} cannot be read: delete it, and log in again") from None
+
+
+def _write(saved: dict[str, tuple[str, float]]) -> None:
+    file = path()
+    draft = file.with_suffix(f".{os.getpid()}.tmp")
+    try:
+        file.parent.mkdir(0o700, parents=True, exist_ok=True)
+        draft.touch(0o600)
+        draft.write_text(json.dumps(saved))
+        draft.replace(file)
+    except OSError as error:
+        raise ConfigError(f"{file} cannot be written: {error.strerror}") from None

@@ -1,0 +1,64 @@
+"""The checks of an ID token, and claims and settings as providers and people write them."""
+
+from __future__ import annotations
+
+import ssl
+import time
+from typing import Any
+
+import pytest
+from joserfc import jwt
+from joserfc.jwk import ECKey, KeySet, OctKey
+
+from ssgovern.api.http.sign_on import people
+from ssgovern.api.http.sign_on.provider import Provider
+from ssgovern.errors import UnauthenticatedError
+from ssgovern.node.config import values
+
+ISSUER = "https://id.example"
+KEY = ECKey.generate_key("P-256", {"kid": "a"})
+
+
+def verified(key: Any = KEY, algorithm: str = "ES256", **changes: object) -> people.Claims:
+    now = int(time.time())
+    claims = {"iss": ISSUER, "sub": "1", "aud": "us", "iat": now, "exp": now + 60, "nonce": "n"}
+    signed = jwt.encode({"alg": algorithm, "kid": "a"}, claims | changes, key)
+    provider = Provider(ISSUER, "us", "", "openid", "", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    tokens = {"id_token": signed, "access_token": "t"}
+    return provider._verified(tokens, KeySet([KEY]).as_dict(private=False), ISSUER, "n")
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"iss": "https://other.example"},
+        {"aud": "them"},
+        {"nonce": "old"},
+        {"exp": 1},
+        {"key": ECKey.generate_key("P-256")},
+        {"key": OctKey.import_key("s" * 32), "algorithm": "HS256"},
+    ],
+    ids=lambda fault: "-".join(fault),
+)
+def test_an_id_token_for_another_purpose_is_rejected(fault: dict[str, Any]) -> None:
+    """Each fault alone rejects a token that is otherwise accepted."""
+    assert verified()["sub"] == "1"
+    with pytest.raises(UnauthenticatedError, match="not valid"):
+        verified(**fault)
+
+
+def test_groups_are_found_where_providers_put_them() -> None:
+    """A claim is a list or one group, and its name a path or a URL with dots."""
+    assert people.groups_in({"realm_access": {"roles": ["a", 1]}}, "realm_access.roles") == ["a"]
+    assert people.groups_in({"https://x.example/g": "a b"}, "https://x.example/g") == ["a b"]
+    assert people.groups_in({"groups": []}, "groups") == []
+    assert people.groups_in({"a": "b"}, "a.b") is None
+
+
+def test_settings_accept_the_usual_spellings() -> None:
+    """Roles may stand on lines, and the issuer may be its metadata's URL, but not plain HTTP."""
+    assert values.sso_roles("\n admin = cn=a,ou=b \r\n reader=*;") == "admin=cn=a,ou=b;reader=*"
+    assert values.issuer(f"{ISSUER}/.well-known/openid-configuration") == ISSUER
+    for check, text in ((values.sso_roles, "admin"), (values.issuer, "http://id.example")):
+        with pytest.raises(ValueError, match=r"^$"):
+            check(text)
