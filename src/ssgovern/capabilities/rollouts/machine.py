@@ -5,7 +5,8 @@ driver can take over at any point.
 
 Invariants: a step passes only on counts or by a person's command. The judge runs in every state
 with traffic. A decided outcome never changes. The wanted number of a version's instances falls only
-after all callers that acknowledge have left it, and the others have had the grace period.
+after all callers that acknowledge have left it, the others have had the grace period, and the
+other version has a healthy instance.
 """
 
 from __future__ import annotations
@@ -103,6 +104,7 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
         return
     if command == "promote" and state in ("retiring", "reverting") and not rollout.acknowledged_ms:
         rollout.acknowledged_ms = now_ms
+        rollout.needs_winner &= rollout.waits_for != "winner"
         _note(rollout, now_ms, "promoted", by=by)
     elif rollout.is_decided:
         advice = ": to go back, roll out the old version" if command == "abort" else ""
@@ -190,7 +192,9 @@ def _lacks(rollout: Rollout) -> Wait:
     # A quiet step may widen, since a wider one sees more calls. The last comparison may not.
     may_widen = any(each not in ("confirm", ALL) for each in plan.steps[rollout.step + 1 :])
     is_quiet = may_widen and judged_s >= _QUIET_STEPS * plan.step_s
-    if calls < (1 if is_quiet else plan.calls) or not tally.old.calls:
+    # The old version's calls in earlier steps are no comparison for this one.
+    is_compared = tally.old.calls and (is_all or rollout.running_old)
+    if calls < (1 if is_quiet else plan.calls) or not is_compared:
         return "calls"
     return "" if tally.is_calm else "doubt"
 
@@ -212,6 +216,9 @@ def _prepare(
 
 
 def _shift(rollout: Rollout, percent: float, now_ms: int) -> None:
+    if not rollout.percent:
+        # A slow spell of the old version before the comparison would excuse a slow new one.
+        _reset_judge(rollout, now_ms)
     rollout.percent, rollout.shifted_ms = percent, now_ms
     rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
     rollout.needed = rollout.wanted_new
@@ -325,13 +332,19 @@ def _decide(
 
 
 def _leave(rollout: Rollout, seen: Seen) -> None:
+    is_promoted = rollout.state == "retiring"
+    winners, losers = (seen.new, seen.old) if is_promoted else (seen.old, seen.new)
+    has_callers = not rollout.plan.config and losers
+    if has_callers and not winners and rollout.needs_winner:
+        # Callers fall back to the loser, so they have to leave it again later.
+        rollout.acknowledged_ms = 0
+        _wait(rollout, "winner")
+        return
     if not rollout.acknowledged_ms:
         if seen.behind is not None:
             _wait(rollout, *seen.behind)
             return
         rollout.acknowledged_ms = seen.now_ms
-    is_promoted = rollout.state == "retiring"
-    has_callers = not rollout.plan.config and (seen.old if is_promoted else seen.new)
     if has_callers and seen.now_ms - rollout.acknowledged_ms < 1000 * rollout.plan.grace_s:
         _wait(rollout, "time")
         return

@@ -41,7 +41,9 @@ Cause = Literal[
     "hold",
     "resumed",
 ]
-Wait = Literal["", "approval", "instances", "callers", "cohort", "counts", "calls", "doubt", "time"]
+Wait = Literal[
+    "", "approval", "instances", "callers", "cohort", "counts", "calls", "doubt", "time", "winner"
+]
 Step = Annotated[float, Field(ge=0.01, le=100)] | Literal["confirm"]
 Text = Annotated[str, Field(max_length=512, pattern=r"^[^\x00-\x1f\x7f]*$")]
 Seconds = Annotated[int, Field(ge=0, le=7 * 86_400)]
@@ -138,6 +140,7 @@ class Rollout(Record):
     shifted_ms: int = Field(default=0, description="when the share last changed")
     step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
     needed: int = Field(default=0, description="fewer healthy new instances are a strike")
+    needs_winner: bool = Field(default=True, description="keep the loser while it alone is healthy")
     baseline_from_ms: int = 0
     acknowledged_ms: int = Field(default=0, description="when all callers had left the loser")
     cohort: list[str] = Field(default=[], description="the instances that try the item's version")

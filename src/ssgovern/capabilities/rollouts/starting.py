@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from itertools import pairwise
 
 from ssgovern.capabilities.rollouts import limits, machine, steering
@@ -110,6 +111,7 @@ async def _survey_callers(rollout: Rollout, registry: Registry) -> None:
     except InvalidArgumentError as error:
         # The position in a document that the user has not written would only confuse.
         reason = error.message.partition(": ")[2] if "line" in error.fields else error.message
+        reason = re.sub(r"^rules\[\d+\]\.", "", reason)
         raise InvalidArgumentError(f"the rollout's rule cannot be published: {reason}") from None
     unable = await store.unable(checked.document)
     named = [f"{e.client.client_name} at {e.client.address}" for e in unable]

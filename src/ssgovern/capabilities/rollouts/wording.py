@@ -10,6 +10,7 @@ from urllib.parse import quote
 from ssgovern.capabilities.rollouts.judge import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALL,
+    PROMOTED,
     Cause,
     Rollout,
     RolloutEvent,
@@ -68,7 +69,19 @@ _WAITS: dict[Wait, tuple[str, str]] = {
     ),
     "doubt": ("{new} looks worse, but it is too early to say", "{new} 看起来更差，但证据还不足"),
     "time": ("", ""),
+    "winner": (
+        (
+            "{winner} has no healthy instance, so {loser} gets all calls and must keep running: "
+            "start one, or promote to stop waiting"
+        ),
+        "{winner} 没有健康实例，全部调用都到了 {loser}，不能停止它：请启动实例，或推进以不再等待",
+    ),
 }
+_ALONE = (
+    "{old} has no healthy instance, so {new} gets all calls and cannot be compared",
+    "{old} 没有健康实例，全部调用都到了 {new}，无法比较",
+)
+_PASSED = ("step passed", "本步已通过")
 _TIMES = {
     "withdrawn": ("the step is tried again shortly", "稍后重试这一步"),
     "retiring": (
@@ -161,7 +174,9 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
 
 def event(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
     """Say what happened, why, and on what counts."""
-    return _explained(state(happened, language), rollout, happened, language)
+    has_passed = happened.state == "preparing" and happened.new is not None
+    what = _PASSED[language] if has_passed else state(happened, language)
+    return _explained(what, rollout, happened, language)
 
 
 def change(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
@@ -183,6 +198,9 @@ def waiting(rollout: Rollout, language: int = 0) -> str:
     """Say what the rollout waits for, or what is left to do."""
     if rollout.problem:
         return rollout.problem
+    is_comparing = not rollout.is_decided and rollout.percent != ALL
+    if is_comparing and rollout.running_new and not rollout.running_old:
+        return _filled(_ALONE, rollout, language, "")
     if rollout.is_on_hold:
         return ("on hold, and still judged: promote it to go on", "已暂停，仍在评判：推进后继续")[
             language
@@ -241,10 +259,13 @@ def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: in
 
 
 def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str) -> str:
-    plan = rollout.plan
+    plan, new, old = rollout.plan, new_name(rollout, language), old_name(rollout, language)
+    winner, loser = (new, old) if rollout.state in PROMOTED else (old, new)
     return texts[language].format(
-        new=new_name(rollout, language),
-        old=old_name(rollout, language),
+        new=new,
+        old=old,
+        winner=winner,
+        loser=loser,
         detail=detail,
         running=rollout.running_new,
         wanted=rollout.wanted_new,

@@ -43,7 +43,7 @@ class Run:
         self._calls: list[Interval] = []
         machine.begin(self.rollout, self.now_ms, "ann")
 
-    def wait(self, seconds: int, new: Calls = WELL, old: Calls = WELL, **seen: Any) -> Any:
+    def wait(self, seconds: int, new: Calls = WELL, old: Calls = WELL, /, **seen: Any) -> Any:
         """Let time pass with these calls for each version that has traffic."""
         rollout = self.rollout
         for _ in range(seconds // 10):
@@ -139,6 +139,46 @@ def test_a_verdict_is_final() -> None:
     assert run.wait(40, blind="no collector", counts=None) == ("retiring", 100)
     with pytest.raises(RevisionConflictError, match="roll out the old version"):
         run.obey("abort")
+
+
+@pytest.mark.parametrize(
+    ("command", "winner", "leaving", "end"),
+    [("abort", "old", "reverting", "rolled-back"), ("promote", "new", "retiring", "done")],
+)
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_the_loser_keeps_running_while_the_winner_has_no_instance(
+    command: str, winner: str, leaving: str, end: str, is_forced: bool
+) -> None:
+    """Callers fall back to the loser, so they get the whole grace period once they can leave."""
+    run, gone = Run(), {winner: 0}
+    assert run.wait(600) == ("watching", 100)
+    run.obey(command)
+    run.wait(50)
+    assert run.wait(600, **gone)[0] == leaving
+    assert (run.rollout.wanted_new, run.rollout.wanted_old) == (2, 2)
+    name = {"old": "v1", "new": "v2"}[winner]
+    assert wording.waiting(run.rollout).startswith(f"{name} has no healthy instance")
+    if is_forced:
+        run.obey("promote")
+    else:
+        gone = {}
+    assert run.wait(80, **gone)[0] == leaving
+    assert run.wait(30, **gone)[0] == end
+
+
+def test_a_step_holds_while_the_old_version_has_no_instance() -> None:
+    run = Run()
+    assert run.wait(200) == ("judging", 25)
+    assert run.wait(1_000, FAILING, Calls(), old=0) == ("judging", 25)
+    assert "v2 gets all calls" in wording.waiting(run.rollout)
+
+
+def test_a_slow_spell_before_the_first_share_does_not_excuse_a_slow_version() -> None:
+    run, slow = Run(), Calls(500, 0, {300.0: 500})
+    assert run.wait(300, WELL, Calls(500, 0, {1500.0: 500}), new=0) == ("preparing", 0)
+    run.wait(30, new=0)
+    run.wait(150, slow)
+    assert run.causes() == ["slow"]
 
 
 # --- steering ------------------------------------------------------------------------------

@@ -207,7 +207,7 @@ async def _put_on_trial(
     comment = f"to be rolled out to {service}"
     version = await items.publish(item, content, group=group, audience=audience, comment=comment)
     if version.version:
-        note(f"rolling out {file or item} as version {version.version} of {item}")
+        note(f"rolling out version {version.version} of {item}, from the file {file or item}")
         return
     needs = f"somebody else has to approve proposal {version.proposal} of {item}"
     if not wait:
@@ -274,7 +274,7 @@ async def _steer(
 async def promote(target: Target, /, service: str, to_all: bool, wait: bool, script: str) -> int:
     """Pass the present step, whatever the counts say; or end a hold.
 
-    After the verdict, this stops waiting for a caller that does not acknowledge.
+    After the verdict, this stops waiting for callers, or for an instance of the winner.
     """
     command = "promote-all" if to_all else "promote"
     return await _steer(target, service, command, wait=wait, script=script)
