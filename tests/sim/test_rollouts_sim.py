@@ -55,6 +55,7 @@ class Story:
         self.world = world
         self.rollout: Rollout | None = None
         self.commands: list[tuple[str, dict[str, Any]]] = []
+        self.answers: list[Rollout] = []
         self.is_bad = self.is_blind = False
         self.counts: Counter[tuple[int, str, bool]] = Counter()
         self.running: dict[str, Any] = {}
@@ -116,7 +117,7 @@ class Story:
                 if self.commands:
                     # The answer may be lost with the node.
                     with contextlib.suppress(UnavailableError, OutcomeUnknownError):
-                        await client.ask(*self.commands.pop())
+                        self.answers.append(await client.rollout(*self.commands.pop()))
                 with contextlib.suppress(SsGovernError):
                     self.rollout = found = await client.rollout("newest")
                     await self._scale(registry, "v2", found.wanted_new)
@@ -247,6 +248,16 @@ def test_another_node_goes_on_in_every_state(monkeypatch: pytest.MonkeyPatch, fa
             story.strike_driver_in(state, fault)
         story.assert_ends_tidy("retiring")
         assert story.calls_in(2.0) == {"v2"}
+
+
+def test_start_is_answered_though_its_node_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the pipeline would end, and leave a rollout for which nobody starts instances."""
+    with story_of(monkeypatch, 5, 1) as story:
+        story.begin()
+        story.strike_driver_in("starting", "kill")
+        assert story.answers == []
+        story.until(lambda: story.answers)
+        assert story.answers[0].number == 1
 
 
 def test_a_rollback_survives_its_driver(monkeypatch: pytest.MonkeyPatch) -> None:

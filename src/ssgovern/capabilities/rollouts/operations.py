@@ -80,7 +80,7 @@ class RolloutOperations:
             raise UnsupportedTypeError("not every node can drive rollouts yet: upgrade all")
         last = None if found is None else found.rollout
         if found is not None and last is not None and not last.is_over:
-            if last.plan == plan and not plan.config and not last.is_decided:
+            if last.plan == plan and not last.is_decided:
                 return found
             raise RevisionConflictError(
                 f"rollout {last.number} of {key.service} is {last.state}: wait for it with "

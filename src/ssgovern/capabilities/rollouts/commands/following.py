@@ -55,9 +55,11 @@ class RolloutClient:
         if body is not None:
             request.body_json = json.dumps(body).encode()
         wait_s = self._timeout_s + (2 * limits.ROLLOUT_START_MS / 1000 if body else 0)
+        # A repeated start joins its rollout. A repeated `promote` would pass a second step.
+        is_repeatable = body is None or body.get("command") in (None, "abort", "hold")
         try:
             response = await self._client.ask(
-                operation, request, pb.RolloutResponse, repeatable=body is None, timeout=wait_s
+                operation, request, pb.RolloutResponse, repeatable=is_repeatable, timeout=wait_s
             )
         except (NotFoundError, RevisionConflictError) as error:
             raise type(error)(error.message, rollout=self._key.service) from None
