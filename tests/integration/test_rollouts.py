@@ -6,6 +6,7 @@ The rollouts of all tests run side by side, since each takes a minute or more.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import shlex
@@ -15,20 +16,23 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 from alarm_receivers import receiving
-from clusters import Cluster, is_whole, until_status
+from clusters import Cluster
 from forked import ForkedCommand, run_forked
 from processes import free_port
 from telemetry import CollectorProcess
 from waiting import wait_until
 
+import ssgovern.blocking
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.model import ServiceKey
+from ssgovern.capabilities.rollouts.steering import route_of
+from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -135,21 +139,33 @@ class Shop:
     def told(self) -> bytes:
         return b"".join(each.body for each in self.receiver.posts)
 
-    def kill_driver(self, service: str) -> None:
-        """Kill the node that leads the shard of a service's rollout, and bring it back."""
-        item = item_of(ServiceKey("default", "default", service))
-        topic = topic_of("config", ServiceKey("ssg-system", "default", item))
+    def reach(self, service: str, state: str) -> None:
+        until(lambda: self.rollout(service).get("state") == state)
 
-        async def kill() -> None:
-            async with self.cluster.connect() as registry:
-                await registry.wait_connected()
-                node = self.cluster.nodes[registry._session.primary_of(topic)]
-                node.kill()
-                await until_status(registry, lambda e: sum(n.live for n in e.nodes) == 2, WAIT_S)
-                node.start()
-                await until_status(registry, is_whole(3), WAIT_S)
 
-        asyncio.run(kill())
+def ledger_of(service: str) -> Any:
+    item = item_of(ServiceKey("default", "default", service))
+    return topic_of("config", ServiceKey("ssg-system", "default", item))
+
+
+def driven_with(service: str, prefix: str) -> str:
+    """Return the name of a service whose rollouts have the same driver as those of `service`."""
+    names = (f"{prefix}-{number}" for number in itertools.count())
+    return next(e for e in names if shard_of(*ledger_of(e)) == shard_of(*ledger_of(service)))
+
+
+def objecting_to(text: str) -> type[Any]:
+    """Return a model of a route document that rejects one with this text in its rules."""
+
+    @dataclass
+    class Route:
+        rules: list[Any] = field(default_factory=list)
+
+        def __post_init__(self) -> None:
+            if text in str(self.rules):
+                raise ValueError("not yet")
+
+    return Route
 
 
 def until(condition: Callable[[], object]) -> None:
@@ -182,41 +198,71 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
 
 
 def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Shop) -> None:
-    """The first try fails and the second passes; a second rollout is aborted."""
+    """Nine rollouts with one driver stand in nine states when it dies. All reach their end.
 
-    def kill_driver_in(state: str) -> None:
-        until(lambda: state in [each["state"] for each in shop.rollout("driven").get("events", ())])
-        shop.kill_driver("driven")
+    A program that rejects a rule keeps a rollout in the states that wait for callers.
+    """
+    objections = {
+        "starting": "old version",
+        "shifting": "split",
+        "retiring": "not the old version",
+        "reverting": "not the new version",
+    }
+    states = (*objections, "preparing", "judging", "held", "watching")
+    idle = {state: driven_with("driven", state) for state in states}
+    services = {**idle, "withdrawn": "driven"}
+    steps = {"held": "confirm", "watching": "all", "retiring": "all"}
 
-    def steer(command: str) -> None:
-        shop.run("rollout", command, "driven")
+    def connect() -> Any:
+        return ssgovern.blocking.connect(shop.cluster.addresses, timeout=120, cache_dir=None)
 
-    shop.start("driven", "--to", "v2", "--steps", "50%,confirm", "--grace", "5s")
-    kill_driver_in("starting")
-    kill_driver_in("preparing")
-    steer("hold")
-    shop.scale("driven", "v2", 1)
-    steer("promote")
-    kill_driver_in("shifting")
-    steer("hold")
-    kill_driver_in("judging")
-    (shop.folder / "driven.v2").write_text("fails")
-    kill_driver_in("withdrawn")
-    assert [each["enabled"] for each in shop.instances("driven")].count(False) == 1
-    (shop.folder / "driven.v2").unlink()
-    steer("promote")
-    kill_driver_in("held")
-    steer("promote")
-    kill_driver_in("watching")
-    kill_driver_in("retiring")
-    assert "promoted" in shop.run("rollout", "status", "driven", "--exec", shop.script)
+    def register(service: str, version: str) -> None:
+        registry.register(service, host="127.0.0.1", port=int(version[1]), version=version)
 
-    shop.start("driven", "--to", "v3")
-    steer("abort")
-    kill_driver_in("reverting")
-    until(lambda: shop.rollout("driven").get("is_tidy"))
-    history = shop.run("rollout", "history", "driven")
-    assert history.index("rolled back: aborted") < history.index("rollout 1 to v2")
+    async def primary() -> int:
+        async with shop.cluster.connect() as client:
+            await client.wait_connected()
+            return client._session.primary_of(ledger_of("driven"))
+
+    shop.start("driven", "--to", "v2", "--steps", "50%,confirm", "--exec", shop.script)
+    with connect() as registry:
+        with connect() as objector:
+            held = [
+                objector.config(route_of(idle[state]).item, model, default=model())
+                for state, text in objections.items()
+                for model in [objecting_to(text)]
+            ]
+            for state, service in idle.items():
+                register(service, "v1")
+                if state != "preparing":
+                    register(service, "v2")
+                shop.start(service, "--to", "v2", "--steps", steps.get(state, "50%"), "--wait")
+            shop.run("rollout", "abort", idle["reverting"])
+            shop.run("rollout", "promote", idle["retiring"], "--all")
+            until(lambda: shop.rollout("driven").get("percent"))
+            shop.run("rollout", "hold", "driven")
+            (shop.folder / "driven.v2").write_text("fails")
+            for state, service in services.items():
+                shop.reach(service, state)
+            until(lambda: not all(each["enabled"] for each in shop.instances("driven")))
+            assert [shop.rollout(each)["state"] for each in services.values()] == [*services]
+            shop.cluster.nodes[asyncio.run(primary())].kill()
+            del held
+
+        (shop.folder / "driven.v2").unlink()
+        register(idle["preparing"], "v2")
+        for state in ("starting", "preparing", "shifting"):
+            shop.reach(idle[state], "judging")
+        shop.run("rollout", "promote", "driven")
+        for state in ("starting", "preparing", "shifting", "judging", "held", "watching"):
+            shop.run("rollout", "promote", idle[state], "--all")
+        shop.reach("driven", "held")
+        shop.run("rollout", "promote", "driven", "--all")
+        for state, service in services.items():
+            code, said = shop.ended(service)
+            assert code == (state == "reverting"), said
+    until(lambda: all(shop.rollout(each).get("is_tidy") for each in services.values()))
+    assert "rolled back: aborted" in shop.run("rollout", "history", idle["reverting"])
 
 
 def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
