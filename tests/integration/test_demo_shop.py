@@ -11,6 +11,7 @@ from pathlib import Path
 
 import httpx
 import psutil
+import pytest
 from processes import free_port
 from waiting import wait_until
 
@@ -21,8 +22,9 @@ def is_running(process: psutil.Process) -> bool:
     return False
 
 
+@pytest.mark.timeout(900)
 def test_the_shop_tells_its_story_and_leaves_no_process(tmp_path: Path) -> None:
-    """Each rule has its effect, the links work, the topology is right, and kill -9 ends it all."""
+    """Each scene has its effect, the links work, the topology is right, and kill -9 ends it all."""
     log = tmp_path / "demo.log"
     port = free_port()
     with socket.socket() as busy, log.open("wb") as output:
@@ -36,16 +38,19 @@ def test_the_shop_tells_its_story_and_leaves_no_process(tmp_path: Path) -> None:
             wait_until(
                 lambda: "Ctrl-C stops" in log.read_text() or demo.poll() is not None,
                 log.read_text,
-                seconds=200,
+                seconds=800,
             )
             story = log.read_text()
             assert story.count("With the rule") == 4, story
+            claims = "Behind the gateway", "Noticed", "Named", "Undone", "Rolled back", "Refused"
+            assert all(f"  {each}: " in story for each in (*claims, "It adds up")), story
+            assert story.index("/telemetry") < story.index("2. A gateway")
             check_links(story)
             children = psutil.Process(demo.pid).children(recursive=True)
         finally:
             demo.kill()
             demo.wait()
-    assert len(children) >= 8, "a node, its collector and six instances"
+    assert len(children) >= 10, "a node, its collector, six instances, the gateway and Envoy"
     wait_until(lambda: not any(map(is_running, children)), lambda: children)
 
 
@@ -62,7 +67,9 @@ def check_links(story: str) -> None:
             }
 
         calls = {"web>catalog", "web>recommendations", "web>orders", "recommendations>catalog"}
-        wait_until(lambda: set(edges()) == calls | {"orders>catalog", "orders>payments"}, edges)
+        calls |= {"gateway>web", "orders>catalog", "orders>payments"}
+        wait_until(lambda: set(edges()) == calls, edges)
         found = edges()
-        assert max(found, key=lambda edge: found[edge]["p90_ms"]) == "web>recommendations"
-        assert [edge for edge in found if found[edge]["errors"]] == ["orders>payments"]
+        assert found["web>recommendations"]["p90_ms"] >= 250
+        failing = {"gateway>web", "web>recommendations", "web>orders", "orders>payments"}
+        assert {edge for edge in found if found[edge]["errors"]} == failing

@@ -5,6 +5,7 @@
           +--> orders --+-----------------------------+
                         +--> payments (failing)
 
+An order is a saga over the databases of catalog, payments and orders.
 No service contains an address, a retry or a limit: the demonstration publishes those in `rules/`.
 Run one with `UVICORN_PORT=8000 uvicorn ssgovern.shop.web:app`.
 """

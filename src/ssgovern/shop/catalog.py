@@ -1,6 +1,8 @@
-"""The products. Two versions run side by side: v2 has one more product."""
+"""The products and their stock. Two versions run side by side: v2 lists one more product."""
 
 import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from starlette.applications import Starlette
 from starlette.requests import Request
@@ -8,6 +10,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 import ssgovern
+from ssgovern.shop.databases import database
 
 VERSION = os.environ.get("VERSION", "v1")
 PRODUCTS = [
@@ -16,6 +19,24 @@ PRODUCTS = [
     {"id": 3, "name": "Teapot", "cents": 2400},
     {"id": 4, "name": "Gift box", "cents": 3500},
 ]
+STOCK = 1_000_000
+registry = ssgovern.connect(client_name="catalog")
+stock = registry.resource("catalog.stock")
+
+
+@stock.do
+def take(step: ssgovern.Step) -> None:
+    taking = "update stock set items = items - 1 where product = ? and items > 0"
+    with database("catalog") as db, step.barrier(db) as first:
+        if first and not db.execute(taking, (step.json,)).rowcount:
+            raise ssgovern.Refused("sold out")
+
+
+@stock.undo
+def put_back(step: ssgovern.Step) -> None:
+    with database("catalog") as db, step.barrier(db) as first:
+        if first:
+            db.execute("update stock set items = items + 1 where product = ?", (step.json,))
 
 
 async def products(_request: Request) -> Response:
@@ -30,8 +51,26 @@ async def product(request: Request) -> Response:
     return JSONResponse({"error": "no such product"}, 404)
 
 
+def sold(_request: Request) -> Response:
+    with database("catalog") as db:
+        taken = dict(db.execute("select product, ? - items from stock", (STOCK,)))
+    cents = sum(each["cents"] * taken[each["id"]] for each in PRODUCTS)
+    return JSONResponse({"items": sum(taken.values()), "cents": cents})
+
+
+@asynccontextmanager
+async def lifespan(_app: Starlette) -> AsyncIterator[None]:
+    with database("catalog") as db:
+        db.execute("create table if not exists stock (product primary key, items)")
+        rows = [(each["id"], STOCK) for each in PRODUCTS]
+        db.executemany("insert or ignore into stock values (?, ?)", rows)
+    async with registry:
+        yield
+
+
+routes = [Route("/products", products), Route("/products/{id:int}", product), Route("/sold", sold)]
 app = ssgovern.asgi.govern(
-    Starlette(routes=[Route("/products", products), Route("/products/{id:int}", product)]),
+    Starlette(routes=routes, lifespan=lifespan),
     service="catalog",
     port=int(os.environ["UVICORN_PORT"]),
     version=VERSION,

@@ -1,4 +1,7 @@
-"""The slow service: its model needs a third of a second, and serves four users at a time."""
+"""The slow service: its model needs a third of a second, and serves four users at a time.
+
+Its version v2 has a bug.
+"""
 
 import asyncio
 import os
@@ -11,6 +14,7 @@ from starlette.routing import Route
 
 import ssgovern
 
+VERSION = os.environ.get("VERSION", "v1")
 http = ssgovern.httpx.client()
 model = asyncio.Semaphore(4)
 
@@ -20,11 +24,16 @@ async def recommendations(request: Request) -> Response:
     catalog = await http.get("http://catalog/products", headers={"x-user": user})
     async with model:
         await asyncio.sleep(random.uniform(0.25, 0.4))
-    return JSONResponse(random.sample(catalog.raise_for_status().json()["products"], 2))
+    products = catalog.raise_for_status().json()["products"]
+    if VERSION == "v2":
+        # The bug: no product has a rating.
+        return JSONResponse(sorted(products, key=lambda each: -each["rating"])[:2])
+    return JSONResponse(random.sample(products, 2))
 
 
 app = ssgovern.asgi.govern(
     Starlette(routes=[Route("/recommendations", recommendations)]),
     service="recommendations",
     port=int(os.environ["UVICORN_PORT"]),
+    version=VERSION,
 )

@@ -1,12 +1,14 @@
-"""The demo's choice of voters and ports."""
+"""The demo's choice of voters and ports, and what it leaves out."""
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from pathlib import Path
 
 import pytest
 
+from ssgovern.cli.demo import shop
 from ssgovern.cli.demo.cluster import NODES_MAX, configurations
 from ssgovern.cli.demo.steps import HOST, free_ports
 from ssgovern.errors import ConfigError
@@ -55,3 +57,13 @@ def test_any_free_ports_differ() -> None:
     """Automatically chosen ports are distinct."""
     ports = free_ports(0, 5)
     assert len(set(ports)) == 5
+
+
+def test_without_envoy_the_shop_says_how_to_get_the_gateway(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(shop, "find_spec", lambda _name: None)
+    story = shop.ShopDemonstration(tmp_path, free_ports(0, 1))
+    assert asyncio.run(story._gateway()) == ""
+    assert "pip install 'ss-govern[gateway]'" in capsys.readouterr().out

@@ -84,7 +84,7 @@ def demo(
 
     \b
     registry  register instances, kill one, kill a node, lose nothing (the default)
-    shop      a canary, a breaker, a limit and a switch in a shop of five services
+    shop      a gateway, traffic rules, a rollout, an alarm and sagas in a small shop
     """
     log_for(debug=debug)
     if name == "shop" and not all(map(find_spec, ("httpx", "starlette", "uvicorn"))):
@@ -179,4 +179,4 @@ class _NodeDemonstration(RegistryDemonstration):
         yield f"{own} register orders --port 8090{server}"
         yield f"{own} status{server}"
         yield f"{own} wal inspect {self._directory / 'node'} --records"
-        yield f"kill -9 {self._services[0].pid}                       that is orders on port 8080"
+        yield f"kill -9 {self._registrars[0].pid}                       that is orders on port 8080"

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import AsyncIterator, Iterable
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import NoReturn
 
@@ -35,18 +37,25 @@ def users(count: int) -> list[str]:
     return [f"user-{number}" for number in range(count)]
 
 
+def outcomes(visits: Iterable[Visit]) -> Counter[str]:
+    """Count the visits by their outcome."""
+    return Counter(visit.outcome for visit in visits)
+
+
 class Shoppers:
     """Sends requests to the shop at `url`."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self) -> None:
+        self.url = ""
+        self._may_buy = [asyncio.Lock() for _ in range(_REGULARS)]
         # Ignore proxy settings in the environment, because these requests go to this machine.
-        self.http = httpx.AsyncClient(base_url=url, timeout=_TIMEOUT_S, trust_env=False)
+        self.http = httpx.AsyncClient(timeout=_TIMEOUT_S, trust_env=False)
 
     async def visit(self, method: str, path: str, user: str, field: str = "") -> Visit:
         """Send one request. With `field`, the outcome is that field of the JSON response."""
         began = time.monotonic()
         try:
-            response = await self.http.request(method, path, headers={"x-user": user})
+            response = await self.http.request(method, self.url + path, headers={"x-user": user})
         except httpx.TransportError:
             outcome = FAILED
         else:
@@ -75,13 +84,22 @@ class Shoppers:
     async def keep_coming(self) -> None:
         """Send steady traffic, about five pages and three orders a second, until cancelled."""
         async with TaskGroup() as tasks:
-            for _ in range(_REGULARS):
-                tasks.create_task(self._browse())
+            for may_buy in self._may_buy:
+                tasks.create_task(self._browse(may_buy))
 
-    async def _browse(self) -> NoReturn:
+    @asynccontextmanager
+    async def not_buying(self) -> AsyncIterator[None]:
+        """Wait for the orders of the steady traffic, and hold back further ones."""
+        async with AsyncExitStack() as held:
+            for may_buy in self._may_buy:
+                await held.enter_async_context(may_buy)
+            yield
+
+    async def _browse(self, may_buy: asyncio.Lock) -> NoReturn:
         while True:
             user = f"regular-{random.randrange(_USERS)}"
             await self.visit("GET", "/", user)
             if random.random() < 0.6:
-                await self.visit("POST", f"/checkout/{random.randint(1, 3)}", user)
+                async with may_buy:
+                    await self.visit("POST", f"/checkout/{random.randint(1, 3)}", user)
             await asyncio.sleep(random.uniform(0.2, 0.7))

@@ -14,7 +14,7 @@ import shutil
 import socket
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -61,7 +61,7 @@ class Demonstration(ABC):
     """A scripted demonstration and its child processes. Call `run` once."""
 
     def __init__(
-        self, directory: Path, nodes: Sequence[Child], services: Sequence[Child], address: str
+        self, directory: Path, nodes: Sequence[Child], services: Collection[Child], address: str
     ) -> None:
         self._directory = directory
         self._nodes = nodes
@@ -150,6 +150,7 @@ class RegistryDemonstration(Demonstration):
             for s in SERVICES
         ]
         super().__init__(directory, nodes, services, address)
+        self._registrars = services
 
     async def _register(self, registry: Registry) -> None:
         """Start the service processes and print their registrations."""
@@ -169,7 +170,7 @@ class RegistryDemonstration(Demonstration):
 
     async def _kill_one(self, registry: Registry, number: int) -> None:
         """Kill one service process and wait until a watcher is notified."""
-        child, victim = self._services[_VICTIM], SERVICES[_VICTIM]
+        child, victim = self._registrars[_VICTIM], SERVICES[_VICTIM]
         step(f"{number}. Kill one of them with SIGKILL: {victim.service} on port {victim.port}")
         loop = asyncio.get_running_loop()
         async with registry.subscribe(victim.service) as view, asyncio.timeout(_NOTIFY_TIMEOUT_S):

@@ -1,0 +1,7 @@
+kind: alarm
+service: orders
+rules:
+- name: errors
+  when: {metric: error-ratio, above: 20%, over: 10s}
+  for: 0s
+  clear-after: 10s

@@ -1,0 +1,4 @@
+kind: entry
+service: gateway
+rules:
+- {name: shop, match: {path: /*}, forward: web}
