@@ -61,7 +61,7 @@ class SyncScene:
         self.here, self.folder, self.log = here, folder, folder / "sync.log"
         made = run_forked("access", "init", "--data-dir", str(folder / "node"), "--json")
         self.admin = json.loads(made.stdout)["token"]
-        self.node = NodeProcess(folder / "node", "--telemetry-start=never")
+        self.node = NodeProcess(folder / "node")
         self.environment = {"SS_GOVERN_SERVER": self.node.address, "SS_GOVERN_TOKEN": self.admin}
 
     def start(self) -> None:
@@ -368,7 +368,11 @@ def test_a_rollout_scales_deployments(scene: SyncScene) -> None:
     }
     scene.environment["KUBECONFIG"] = str(here.plane.kubeconfig_of({"exec": plugin}, here.name))
     scene.node.kill(signal.SIGTERM)
-    scene.node.arguments = ("--telemetry-http-port=0", "--telemetry-grpc-port=0")
+    scene.node.arguments = (
+        "--telemetry-start=always",
+        "--telemetry-http-port=0",
+        "--telemetry-grpc-port=0",
+    )
     scene.node.start()
     wait_serving(scene.node)
     scene.deploy("v1", 2)
