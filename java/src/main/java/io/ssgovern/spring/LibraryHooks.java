@@ -12,6 +12,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.stream.Stream;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.cloud.client.ServiceInstance;
@@ -23,8 +24,10 @@ import org.springframework.cloud.gateway.filter.GlobalFilter;
 import org.springframework.cloud.gateway.filter.ReactiveLoadBalancerClientFilter;
 import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
 import org.springframework.cloud.openfeign.loadbalancer.LoadBalancerFeignRequestTransformer;
+import org.springframework.context.annotation.ImportSelector;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
+import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.http.HttpHeaders;
 import org.springframework.http.HttpRequest;
 import org.springframework.http.server.reactive.ServerHttpRequest;
@@ -36,11 +39,17 @@ import org.springframework.web.server.WebFilterChain;
 import reactor.core.publisher.Mono;
 
 /** Reads the lane where requests arrive, and adds the balancer's headers where calls leave. */
-final class LibraryHooks {
+final class LibraryHooks implements ImportSelector {
   /** Ahead of security and of the application's filters, which may make calls. */
   private static final int EARLY = Ordered.HIGHEST_PRECEDENCE + 10;
 
-  private LibraryHooks() {}
+  /** By name, because Spring 7 loads every class that an Import names, whatever its condition. */
+  @Override
+  public String[] selectImports(AnnotationMetadata importer) {
+    return Stream.of("Servlets", "WebFlux", "RestClients", "WebClients", "FeignClients", "Gateway")
+        .map(each -> LibraryHooks.class.getName() + "$" + each)
+        .toArray(String[]::new);
+  }
 
   private static CallContext admit(
       Follower follower, SsGovernProperties settings, Facts.Message request) {

@@ -29,14 +29,7 @@ import org.springframework.core.task.TaskDecorator;
 @ConditionalOnProperty(name = "ssgovern.enabled", matchIfMissing = true)
 @EnableConfigurationProperties(SsGovernProperties.class)
 @LoadBalancerClients(defaultConfiguration = Balancer.PerService.class)
-@Import({
-  LibraryHooks.Servlets.class,
-  LibraryHooks.WebFlux.class,
-  LibraryHooks.RestClients.class,
-  LibraryHooks.WebClients.class,
-  LibraryHooks.FeignClients.class,
-  LibraryHooks.Gateway.class
-})
+@Import(LibraryHooks.class)
 public class SsGovernAutoConfiguration {
   @Bean
   Nodes ssGovernNodes(
