@@ -9,7 +9,7 @@ DEMO_EXIT ?=
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test oldest compat check lint format sim bench docs proto manifests lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: help run test oldest compat soak check lint format sim bench docs proto manifests lock audit release clean distclean venv venv-dev venv-oldest
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -38,6 +38,9 @@ oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows; pa
 
 compat: venv-dev ## Test with real Eureka, Nacos, Consul and DNS clients; needs Node.js
 	@scripts/compat.sh $(ARGS)
+
+soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=30
+	@$(BIN)/pytest -q -s tests/soak/soak.py
 
 check: venv-dev ## Lint and the fast tests: run this after every change
 	@scripts/test.sh check

@@ -79,6 +79,11 @@ class NodeProcess:
                 stderr=log,
             )
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None, "it does not run"
+        return self._process.pid
+
     def send(self, number: signal.Signals) -> None:
         """Send a signal, if it runs."""
         if self._process is not None:
