@@ -238,6 +238,39 @@ def test_unusable_connections_are_named(empty: Any) -> None:
         rejected(db, "run as its owner: create table", RuntimeError)
 
 
+@pytest.mark.parametrize("driver", ["pysqlite", "aiosqlite"])
+def test_sqlite_in_autocommit_needs_a_begin(empty: Any, driver: str) -> None:
+    """Without one, a failed order would keep its row, and its repeat would be skipped."""
+    database = empty("sqlite")
+    is_async = driver == "aiosqlite"
+
+    async def main() -> None:
+        engine: Any = (create_async_engine if is_async else sqlalchemy.create_engine)(
+            f"sqlite+{driver}:///{database.name}", connect_args={"isolation_level": None}
+        )
+
+        async def fail() -> None:
+            db: Any = (AsyncSession if is_async else Session)(engine)
+            try:
+                async with Step(_CLIENT, "a", 1, "r", "do").barrier(db):
+                    raise KeyError
+            finally:
+                await resolved(db.close())
+
+        try:
+            with pytest.raises(InvalidArgumentError, match="AUTOCOMMIT"):
+                await fail()
+            events = engine.sync_engine if is_async else engine
+            sqlalchemy.event.listen(events, "begin", lambda db: db.exec_driver_sql("begin"))
+            with pytest.raises(KeyError):
+                await fail()
+        finally:
+            await resolved(engine.dispose())
+
+    asyncio.run(main())
+    assert query(database, "select * from ssg_barrier") == []
+
+
 _DJANGO = """
 import sys, django, pymysql, ssgovern
 from django.conf import settings

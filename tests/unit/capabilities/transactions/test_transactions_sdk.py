@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sqlite3
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from decimal import Decimal
 from typing import Any
 
@@ -137,7 +137,7 @@ async def test_a_refusal_inside_a_task_group_is_a_refusal(shop: Shop) -> None:
 
 @in_a_shop
 async def test_a_transaction_confirms_or_undoes_its_branches(shop: Shop) -> None:
-    """A nested block decides nothing, and the xid ends with the outer block."""
+    """A nested block commits nothing, and the xid ends with the outer block."""
     async with shop.registry.transaction("buy") as xid:
         assert (await shop.stock.join(1)).startswith(xid)
         async with shop.registry.transaction() as inner:
@@ -153,6 +153,40 @@ async def test_a_transaction_confirms_or_undoes_its_branches(shop: Shop) -> None
     with pytest.raises(Refused, match="sold out"):
         await refused()
     assert shop.effects[4:] == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_half_of_a_nested_block_never_commits(shop: Shop) -> None:
+    """The outer block catches the inner one's error, and still cannot commit."""
+
+    async def outer() -> None:
+        async with shop.registry.transaction():
+            with suppress(Refused):
+                async with shop.registry.transaction():
+                    await shop.stock.join(1)
+                    await shop.money.join("no")
+
+    with pytest.raises(Refused, match="was undone: sold out"):
+        await outer()
+    assert shop.effects == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_a_second_barrier_block_is_never_skipped_in_silence(shop: Shop) -> None:
+    """It fails in each repeat too. A block that failed may be run again, as after a deadlock."""
+    twice = shop.registry.resource("twice")
+    twice.undo(shop.obey)
+
+    @twice.do
+    async def _(step: Step) -> None:
+        with suppress(OSError), step.barrier(shop.db):
+            raise OSError
+        await shop.obey(step)
+        await shop.obey(step)
+
+    outcome = await shop.registry.saga("order-1", [("twice", 1)], timeout=5)
+    assert (outcome.state, shop.effects) == ("undone", ["do twice", "undo twice"])
+    assert "one barrier block" in outcome.reason
 
 
 @in_a_shop

@@ -64,7 +64,7 @@ class TransactionCalls(RegistryBase):
 
         Governed calls carry the xid. The end of the block commits, or raises Refused if the
         transaction has been undone; an exception undoes it. Inside another transaction, the block
-        is a part of that one and decides nothing.
+        is a part of that one: its end commits nothing, and an exception undoes the whole.
         """
         from ssgovern.capabilities.transactions.sdk.either import directly
 

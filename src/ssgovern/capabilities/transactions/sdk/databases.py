@@ -136,11 +136,11 @@ class _SqlAlchemy(LocalDatabase):
     async def begin(self) -> None:
         db = self._connection
         await resolved(db.begin())
-        if self.dialect == SQLITE:
-            # SQLAlchemy's recipe for SQLite turns autocommit on, and sends `begin` itself.
-            return
         connection = await resolved(db.connection()) if hasattr(db, "get_bind") else db
         connection = getattr(connection, "sync_connection", connection)
+        if self.dialect == SQLITE and connection.connection.driver_connection.in_transaction:
+            # SQLAlchemy's recipe for SQLite turns autocommit on, and sends `begin` itself.
+            return
         # SQLAlchemy can tell from version 2.0.43.
         detect = getattr(connection.dialect, "detect_autocommit_setting", None)
         if detect is not None and detect(connection.connection.dbapi_connection):

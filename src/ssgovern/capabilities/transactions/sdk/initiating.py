@@ -98,10 +98,18 @@ class Initiator:
     async def _transaction(
         self, name: str, timeout_s: float, on_loop: OnLoop
     ) -> AsyncIterator[str]:
-        if xid := context.present_xid():
-            yield xid
-            return
         coordinator = self._coordinator
+        if xid := context.present_xid():
+            try:
+                yield xid
+            except BaseException as error:
+                # A caller that catches the error must not commit half of this block.
+                try:
+                    await on_loop(coordinator.decide(xid, commit=False, reason=reason_of(error)))
+                except SsGovernError as failure:
+                    _logger.warning("a part of %s failed, but could not undo it: %s", xid, failure)
+                raise
+            return
         xid = await on_loop(coordinator.begin(name, timeout_s, traceparent=context.traceparent()))
         context.mark_span(xid)
         try:
