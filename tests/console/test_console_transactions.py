@@ -89,8 +89,16 @@ def test_commands_and_http_show_what_is_stuck(bank: Bank) -> None:
 def test_a_restore_holds_orders_until_a_retry(bank: Bank, tmp_path: Path) -> None:
     """The restored node keeps the locks, accepts no decision, and sends nothing by itself."""
     backup = str(tmp_path / "backup")
+
+    async def begin() -> str:
+        site = bank.site
+        async with ssgovern.connect(site.node.address, token=site.token, timeout=60.0) as sdk:
+            return await coordinator_of(sdk).begin("undecided", WEEK_S)
+
+    undecided = in_thread(begin())
     bank.command("backup", backup)
-    assert "2 held" in run_forked("restore", backup, "--data-dir", str(tmp_path / "node")).stdout
+    bank.command("transactions", "abort", undecided)
+    assert "3 held" in run_forked("restore", backup, "--data-dir", str(tmp_path / "node")).stdout
     node = NodeProcess(tmp_path / "node")
 
     async def check() -> None:
@@ -113,7 +121,10 @@ def test_a_restore_holds_orders_until_a_retry(bank: Bank, tmp_path: Path) -> Non
                 "--token",
                 bank.site.token,
             )
-            assert "retried 2" in (await asyncio.to_thread(run_forked, *retry)).stdout
+            retried = await asyncio.to_thread(run_forked, *retry)
+            assert "retried 2" in retried.stdout
+            assert "left out 1 TCC, XA or AT transaction" in retried.stderr
+            assert (await coordinator.status(undecided)).stuck
             assert (await coordinator.status(SAGA, wait_s=30)).state == pb.COMMITTED
 
     node.start()

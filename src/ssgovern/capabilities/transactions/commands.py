@@ -167,27 +167,39 @@ async def retry(target: Target, /, id_: str | None, every: bool) -> None:
         await _intervene(target, id_, "retry")
         return
     async with _operating(target) as operator:
-        count, is_complete = await _retry_all(operator)
+        count, undecided, is_complete = await _retry_all(operator)
     print_done(target, f"retried {counted(count, 'transaction')}")
+    if undecided:
+        raise click.ClickException(
+            f"left out {counted(undecided, 'TCC, XA or AT transaction')} that a backup holds as"
+            " open, because a retry would undo what may have committed since: look into the"
+            " databases, then retry each by its id, or abort and settle it"
+        )
     if not is_complete:
         raise click.ClickException(
             "they got stuck again so fast that others were not reached: mend their cause first"
         )
 
 
-async def _retry_all(operator: TransactionOperator) -> tuple[int, bool]:
-    """Retry each stuck transaction once; return their number, and whether that was all."""
+async def _retry_all(operator: TransactionOperator) -> tuple[int, int, bool]:
+    """Retry each stuck transaction once.
+
+    Return their number, the number left to the operator, and whether all were reached.
+    """
     seen: set[str] = set()
-    count = 0
+    count = undecided = 0
     while True:
         found = await operator.unfinished("", LISTED_MAX, only_stuck=True)
-        fresh = [each.id for each in found.transactions if each.id not in seen]
+        fresh = [each for each in found.transactions if each.id not in seen]
         if not fresh:
-            return count, found.total <= LISTED_MAX
-        seen.update(fresh)
-        for id_ in fresh:
+            return count, undecided, found.total <= LISTED_MAX
+        for each in fresh:
+            seen.add(each.id)
+            if each.held and (each.pattern, each.state) == ("joined", "open"):
+                undecided += 1
+                continue
             try:
-                await operator.intervene(id_, "retry")
+                await operator.intervene(each.id, "retry")
             except (NotFoundError, RevisionConflictError):
                 # It has ended since it was listed.
                 continue

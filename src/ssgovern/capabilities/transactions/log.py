@@ -212,6 +212,10 @@ class Transactions(Part):
     def _intervene(self, request: pb.InterveneRequest, time_ms: int) -> pb.Status:
         key, transaction = self._unfinished(request.namespace, request.id)
         if request.action == request.RETRY:
+            if transaction.held and transaction.pattern == pb.SAGA:
+                # It may have committed since the backup. Running it again finds that out.
+                timeout_ms = transaction.deadline_ms - transaction.began_ms
+                transaction.deadline_ms = time_ms + min(timeout_ms, limits.TIMEOUT_MS_MAX)
             transaction.held = False
             for branch in transaction.branches:
                 branch.failure = ""
@@ -341,7 +345,7 @@ class Transactions(Part):
     def on_backup_restored(self) -> int:
         for key, encoded in list(self.unfinished.items()):
             transaction = pb.Transaction.FromString(encoded)
-            transaction.held, transaction.stuck = True, _RESTORED
+            transaction.held, transaction.restored, transaction.stuck = True, True, _RESTORED
             self._store(key, transaction)
         return len(self.unfinished)
 

@@ -66,6 +66,9 @@ def decide(transaction: pb.Transaction, *, commit: bool, cause: pb.Cause, reason
     if commit:
         return
     transaction.reason = reason
+    if transaction.pattern == pb.SAGA and transaction.restored:
+        # Any of its steps may have run after the backup.
+        return
     if transaction.pattern != pb.JOINED:
         # A saga's step in progress may have run, whatever its worker has answered so far.
         pending = [each for each in transaction.branches if each.state == pb.BRANCH_PENDING]

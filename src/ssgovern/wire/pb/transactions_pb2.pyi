@@ -117,7 +117,7 @@ class Branch(_message.Message):
     def __init__(self, number: _Optional[int] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., rows: _Optional[_Iterable[str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., join_key: _Optional[bytes] = ..., state: _Optional[_Union[BranchState, str]] = ..., failure: _Optional[str] = ...) -> None: ...
 
 class Transaction(_message.Message):
-    __slots__ = ("namespace", "id", "name", "initiator", "pattern", "state", "cause", "reason", "began_ms", "deadline_ms", "changed_ms", "branches", "stuck", "held", "check_resource", "checking", "refused_step", "checksum", "traceparent", "domain")
+    __slots__ = ("namespace", "id", "name", "initiator", "pattern", "state", "cause", "reason", "began_ms", "deadline_ms", "changed_ms", "branches", "stuck", "held", "check_resource", "checking", "refused_step", "checksum", "traceparent", "domain", "restored")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -138,6 +138,7 @@ class Transaction(_message.Message):
     CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     DOMAIN_FIELD_NUMBER: _ClassVar[int]
+    RESTORED_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     name: str
@@ -158,7 +159,8 @@ class Transaction(_message.Message):
     checksum: int
     traceparent: str
     domain: str
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., changed_ms: _Optional[int] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., stuck: _Optional[str] = ..., held: _Optional[bool] = ..., check_resource: _Optional[str] = ..., checking: _Optional[bool] = ..., refused_step: _Optional[int] = ..., checksum: _Optional[int] = ..., traceparent: _Optional[str] = ..., domain: _Optional[str] = ...) -> None: ...
+    restored: bool
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., changed_ms: _Optional[int] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., stuck: _Optional[str] = ..., held: _Optional[bool] = ..., check_resource: _Optional[str] = ..., checking: _Optional[bool] = ..., refused_step: _Optional[int] = ..., checksum: _Optional[int] = ..., traceparent: _Optional[str] = ..., domain: _Optional[str] = ..., restored: _Optional[bool] = ...) -> None: ...
 
 class Status(_message.Message):
     __slots__ = ("id", "state", "cause", "reason", "refused_step", "stuck")
