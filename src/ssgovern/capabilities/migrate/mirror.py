@@ -77,6 +77,8 @@ class Mirror:
         self.held = 0
         """The number of copies kept although the source no longer lists their originals."""
         self._written: dict[ServiceAddress, _Written] = {}
+        self._wanted: dict[ServiceAddress, tuple[SideInstance, SideInstance]] = {}
+        """Each original of the last plan with its copy, which is costly to make again."""
         self._held_until_s: dict[ServiceAddress, float] = {}
         """For each copy, the time until which it is kept even if its original is missing.
 
@@ -120,8 +122,11 @@ class Mirror:
         ]
         if source is None:
             return changes
+        known, self._wanted = self._wanted, {}
         for key, original in originals.items():
-            copy, previous = copy_of(original, self.origin), self.copies.get(key)
+            before, previous = known.get(key), self.copies.get(key)
+            copy = before[1] if before and before[0] is original else copy_of(original, self.origin)
+            self._wanted[key] = original, copy
             if key not in occupied and (previous is None or _differs(copy, previous)):
                 changes.append(PutCopy(copy, previous))
         orphans = [key for key in self.copies if key not in originals and key not in occupied]

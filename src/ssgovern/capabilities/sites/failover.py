@@ -62,7 +62,7 @@ class Failover:
         for site, services in copies.items():
             for service, found in services.items():
                 is_needed = usable[service] < self._min_local or self._is_always(service)
-                usable[service] += sum(map(_could_serve, found))
+                usable[service] += sum(map(_could_serve, found)) if is_needed else 0
                 if not is_needed:
                     since_s = before.get((service, site), now_s)
                     self._spare_since_s[service, site] = since_s

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from dataclasses import replace
 
 from ssgovern.api.cluster_client import ClusterClient
@@ -88,14 +87,17 @@ class OtherSite:
     def __init__(self, site: str, reader: SiteReader) -> None:
         self.title = site
         self._reader = reader
+        self._listed: list[SideInstance] = []
+        self._exported: list[SideInstance] = []
         self.addresses: set[ServiceAddress] = set()
         """The site's available instances at the last successful read."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances that the site exports."""
-        found = copies.exported(await self._reader.read(wanted), self.title)
-        self.addresses = {each.key for each in found if each.instance.available}
-        return found
+        if (listed := await self._reader.read(wanted)) != self._listed:
+            self._listed, self._exported = listed, copies.exported(listed, self.title)
+            self.addresses = {each.key for each in self._exported if each.instance.available}
+        return self._exported
 
 
 class ThisSite(OurSide):
@@ -114,14 +116,16 @@ class ThisSite(OurSide):
             interval=probe_s, timeout=_PROBE_TIMEOUT_S, failures_before_critical=2
         )
         self._checks = (probe,) if probe_s else ()
-        self.listed: Sequence[SideInstance] = ()
+        self._for_mirror: list[SideInstance] = []
+        self.listed: list[SideInstance] = []
         """This site's instances and all copies at the last successful read."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return this site's instances and the copies of the other site."""
-        self.listed = await self._reader.read(wanted)
-        probe_ms = sum(each.interval_ms for each in self._checks)
-        return copies.for_mirror(self.listed, self._site, probe_ms)
+        if (listed := await self._reader.read(wanted)) != self.listed:
+            probe_ms = sum(each.interval_ms for each in self._checks)
+            self.listed, self._for_mirror = listed, copies.for_mirror(listed, self._site, probe_ms)
+        return self._for_mirror
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy. A new one is disabled, and an existing one stays as failover set it."""
