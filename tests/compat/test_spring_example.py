@@ -25,6 +25,7 @@ _RULES = (
 )
 _QUICKLY = ("--steps", "50%", "--step-time", "20s", "--calls", "20", "--watch", "10s")
 _QUICKLY += ("--grace", "1s")
+_FROM_THE_ENVIRONMENT = "io.opentelemetry.sdk.autoconfigure.EnvironmentResourceProvider"
 _NACOS_PORT = free_port()
 
 
@@ -39,7 +40,10 @@ def cart(spring: SpringSite, version: str, *settings: str, traced_to: int = 0) -
         *settings,
         OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{traced_to}",
         OTEL_RESOURCE_ATTRIBUTES=f"service.name=cart,service.version={version}",
-        OTEL_JAVA_ENABLED_RESOURCE_PROVIDERS="none",
+        OTEL_JAVA_ENABLED_RESOURCE_PROVIDERS=_FROM_THE_ENVIRONMENT,
+        # The agent starts much faster with only the web server's instrumentation.
+        OTEL_INSTRUMENTATION_COMMON_DEFAULT_ENABLED="false",
+        OTEL_INSTRUMENTATION_TOMCAT_ENABLED="true",
         OTEL_METRICS_EXPORTER="none",
         OTEL_LOGS_EXPORTER="none",
     )
