@@ -27,7 +27,7 @@ from ssgovern.service.access import new_token
 
 PASSWORD = "a good long password"
 SECRET = "s3cret+with/odd=characters:%"
-ROLES = "admin=cn=platform,ou=groups; operator=ops"
+ROLES = "admin=cn=platform,ou=groups; operator=ops; removed=*"
 Open = Callable[[], Page]
 
 pytestmark = pytest.mark.timeout(300)
@@ -152,6 +152,9 @@ def test_groups_give_roles_and_the_audit_names_the_person(company: Company, new_
     expect(page.get_by_text("Change password")).to_have_count(0)
     assert re.search(r"o_neil@example.com\s+admin", company.admin("access", "users", "list"))
     assert "nobody would be left" in company.admin("access", "users", "remove", "root", code=2)
+    assert re.search(r"set_user o_neil@example.com.*roles.*admin", company.admin("audit"), re.S)
+    assert "roles that do not exist: removed" in company.node.said()
+    assert "HTTP Request" not in company.node.said()
     assert SECRET not in company.node.said() + company.admin("audit")
 
 
@@ -177,6 +180,9 @@ def test_the_command_line_logs_in_until_the_groups_are_gone(
     wait_until(lambda: "command=" in (tmp_path / "said").read_text())
     page = new_page()
     page.goto((tmp_path / "said").read_text().split()[-1])
+    # A second attempt still ends at the waiting command.
+    page.get_by_role("link", name="Cancel").click()
+    page.get_by_role("link", name="Single sign-on").click()
     company.sign_on(page, "u3", preferred_username="cleo", groups="ops")
     page.get_by_role("button", name="Log in the command line").click()
     expect(page.locator("body")).to_contain_text("Return to the terminal")
@@ -185,6 +191,7 @@ def test_the_command_line_logs_in_until_the_groups_are_gone(
     assert run_forked("services", *server, env=env).returncode == 0
     assert run_forked("audit", *server, env=env).returncode != 0
     assert re.search(r"token \w+ of cleo", company.admin("audit"))
+    assert "create_token cleo" in company.admin("audit")
     other = run_forked("services", "-s", company.cluster.nodes[1].address, env=env)
     assert other.returncode != 0
 
@@ -204,6 +211,18 @@ def test_a_token_can_be_pasted(company: Company, new_page: Open, tmp_path: Path)
     done = run_forked("login", company.console, "--no-browser", *server, typed=typed, env=env)
     assert done.returncode == 0, done.stderr
     assert run_forked("services", *server, env=env).returncode == 0
+    env["SS_GOVERN_TOKEN"] = company.token.text
+    done = run_forked("login", company.console, "--no-browser", *server, typed=typed, env=env)
+    assert "use SS_GOVERN_TOKEN instead" in done.stderr
+
+
+def test_a_long_address_and_a_long_group_do_no_harm(company: Company, new_page: Open) -> None:
+    """The address does not overfill the cookie, and the message fits a phone."""
+    page = new_page()
+    page.set_viewport_size({"width": 390, "height": 700})
+    company.enter(page, "u7", "/audit?q=" + "," * 1900, preferred_username="gus", groups="g" * 90)
+    expect(page.get_by_role("alert")).to_contain_text("gus has no role")
+    assert page.evaluate("document.documentElement.scrollWidth") == 390
 
 
 def test_only_the_browser_that_began_can_end_once(company: Company, new_page: Open) -> None:

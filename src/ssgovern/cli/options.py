@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import os
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Concatenate, ParamSpec, TypeVar
@@ -13,8 +12,8 @@ import click
 
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import print_json
-from ssgovern.cli.saved_logins import saved_token
-from ssgovern.client.connecting.credentials import FILE_VARIABLE, VARIABLE, read_token
+from ssgovern.cli.saved_logins import saved_token, token_variable
+from ssgovern.client.connecting.credentials import read_token
 from ssgovern.client.connecting.tls import Tls, TlsOption
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
@@ -78,9 +77,7 @@ def _token(given: object, file: object, server: str) -> str | None:
         return str(given)
     if file:
         return read_token(str(file))
-    return (
-        None if os.environ.get(VARIABLE) or os.environ.get(FILE_VARIABLE) else saved_token(server)
-    )
+    return None if token_variable() else saved_token(server)
 
 
 def client_command(

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from ssgovern.client.connecting.credentials import FILE_VARIABLE, VARIABLE
 from ssgovern.errors import ConfigError
 
 
@@ -19,6 +20,11 @@ def path() -> Path:
     """Return the file's path."""
     home = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     return Path(home, "ss-govern", "logins.json")
+
+
+def token_variable() -> str:
+    """Return the name of a variable that gives a token, which wins over a login; or nothing."""
+    return next((name for name in (VARIABLE, FILE_VARIABLE) if os.environ.get(name)), "")
 
 
 def saved_token(servers: str) -> str | None:

@@ -401,7 +401,11 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
                 f"the limit of {limits.ACCESS_TOKENS_MAX} tokens is reached: revoke some",
                 limit=limits.ACCESS_TOKENS_MAX,
             )
-        over = over[: limits.ACCESS_TOKENS_FORGOTTEN_MAX]
+    elif token.owner and state.users[token.owner].password_hash.startswith(SIGNED_ON):
+        # Every `ss-govern login` adds a token, so the old ones would bury those of programs.
+        own = (old for old in state.tokens.values() if old.owner == token.owner)
+        over = tuple(old.id for old in own if old.is_over(now_ms))
+    over = over[: limits.ACCESS_TOKENS_FORGOTTEN_MAX]
     return AccessDecision(
         AccessChange(tokens=(token,), removed_tokens=over), f"Made token {token.id}."
     )

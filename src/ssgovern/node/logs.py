@@ -28,7 +28,7 @@ ERROR_FILE = "ss-govern.error"
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 _COLOURS = {"DEBUG": "2", "INFO": "32", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
-_LOUD_LIBRARIES = ("asyncio",)
+_LOUD_LIBRARIES = ("asyncio", "httpcore", "httpx")
 """Libraries that are limited to warnings and above."""
 
 

@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 from joserfc import jwt
-from joserfc.jwk import ECKey, KeySet, OctKey
+from joserfc.jwk import ECKey, OctKey
 
 from ssgovern.api.http.sign_on import people
 from ssgovern.api.http.sign_on.provider import Provider
+from ssgovern.controller import access
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.node.config import values
 
@@ -20,12 +21,15 @@ KEY = ECKey.generate_key("P-256", {"kid": "a"})
 
 
 def verified(key: Any = KEY, algorithm: str = "ES256", **changes: object) -> people.Claims:
+    """Verify a token with a certificate in its header, beside a key on an unknown curve."""
     now = int(time.time())
     claims = {"iss": ISSUER, "sub": "1", "aud": "us", "iat": now, "exp": now + 60, "nonce": "n"}
-    signed = jwt.encode({"alg": algorithm, "kid": "a"}, claims | changes, key)
+    signed = jwt.encode({"alg": algorithm, "kid": "a", "x5c": ["A" * 1500]}, claims | changes, key)
     provider = Provider(ISSUER, "us", "", "openid", "", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     tokens = {"id_token": signed, "access_token": "t"}
-    return provider._verified(tokens, KeySet([KEY]).as_dict(private=False), ISSUER, "n")
+    public = KEY.as_dict(private=False)
+    keys = {"keys": [public | {"kid": "b", "crv": "BP-256"}, public]}
+    return provider._verified(tokens, keys, ISSUER, "n")
 
 
 @pytest.mark.parametrize(
@@ -45,6 +49,42 @@ def test_an_id_token_for_another_purpose_is_rejected(fault: dict[str, Any]) -> N
     assert verified()["sub"] == "1"
     with pytest.raises(UnauthenticatedError, match="not valid"):
         verified(**fault)
+
+
+def test_a_token_may_hold_thousands_of_groups() -> None:
+    """The library's own limit is 128 KB."""
+    groups = [f"cn={number:060}" for number in range(3000)]
+    assert verified(groups=groups)["groups"] == groups
+
+
+def test_a_token_from_another_time_names_the_clocks() -> None:
+    """The provider's clock may be ahead or behind."""
+    for claim in ({"iat": int(time.time()) + 3600}, {"exp": 1}):
+        with pytest.raises(UnauthenticatedError, match="clocks"):
+            verified(**claim)
+
+
+def test_a_role_that_does_not_exist_locks_nobody_out() -> None:
+    """The person still gets the other roles."""
+    roles = values.roles_by_group("removed=*; operator=ops")
+    user = people.user_for(access.EMPTY_ACCESS, verified(), "bob", ["ops"], roles)
+    assert user.roles == ("operator",)
+
+
+def test_a_login_removes_only_the_expired_tokens_of_that_person() -> None:
+    """Otherwise each person would add a token to the list every day."""
+    users = {
+        "ann": access.User("ann", "hash", ("admin",)),
+        "bob": access.User("bob", f"{access.SIGNED_ON}1", ("reader",)),
+    }
+    old, live, other, new = (
+        access.Token(f"t{number}", bytes(32), owner=owner, expires_at_ms=until_ms)
+        for number, (owner, until_ms) in enumerate([("bob", 1), ("bob", 9), ("ann", 1), ("bob", 9)])
+    )
+    state = access.AccessState(users, {each.id: each for each in (old, live, other)})
+    change = access.decide_access(state, access.AddToken(new), 5).change
+    assert change is not None
+    assert change.removed_tokens == (old.id,)
 
 
 def test_groups_are_found_where_providers_put_them() -> None:

@@ -12,6 +12,7 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
 
 from ssgovern import limits
+from ssgovern.controller.access import SIGNED_ON
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.service.access import Access
 
@@ -65,7 +66,9 @@ class Tickets:
             for shown in signatures.split("_")
         )
         # An unknown user, or one without a password, has an empty hash and never logged in.
-        if not (is_signed and hashed and 0 < left_ms <= LIFE_MS_MAX):
+        # Nor did a person who signs on, whose hash is no secret and so must not sign anything.
+        has_password = hashed and not hashed.startswith(SIGNED_ON)
+        if not (is_signed and has_password and 0 < left_ms <= LIFE_MS_MAX):
             raise self._access.refusal(_INVALID)
         return user
 

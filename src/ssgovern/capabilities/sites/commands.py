@@ -169,7 +169,10 @@ async def list_sites(target: Target, /) -> int:
             ]
         )
     elif not reports:
-        click.echo("No site is linked. `ss-govern sites link --help` explains how to link one.")
+        click.echo(
+            f"No site is linked in the namespace {target.namespace} (-n). "
+            "`ss-govern sites link --help` explains how to link one."
+        )
     else:
         rows = [
             [

@@ -16,6 +16,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
+from ssgovern.cli.saved_logins import token_variable
 from ssgovern.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.wire.pb import access_pb2
 
@@ -106,7 +107,7 @@ async def add_user(target: Target, name: str, roles: Sequence[str], password_std
         administration = AccessAdministration(registry)
         result = await administration.set_user(name, create=True, password=password, roles=roles)
     code = print_done(target, result)
-    if target.token is None and not target.json:
+    if target.token is None and not token_variable() and not target.json:
         click.echo(
             "Every client now needs a token. This user can create tokens in the console. If you "
             "are locked out, stop the node and run `ss-govern access init --recover`.",

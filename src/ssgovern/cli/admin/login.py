@@ -49,6 +49,8 @@ async def login(target: Target, console: str, no_browser: bool) -> int:
         except PermissionDeniedError:
             click.echo("Your roles do not include the right to read services.", err=True)
     saved_logins.save(target.server, token, until_s)
+    if variable := saved_logins.token_variable():
+        click.echo(f"Commands use {variable} instead of this login: unset it.", err=True)
     return print_done(target, f"Logged in to {target.server}; saved in {saved_logins.path()}.")
 
 

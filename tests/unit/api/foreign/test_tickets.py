@@ -15,6 +15,7 @@ from nacos_clients import nacos_port
 
 from ssgovern.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.controller.access import SIGNED_ON
 from ssgovern.errors import ConfigError, UnauthenticatedError
 from ssgovern.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.runtime.real import RealRuntime
@@ -219,3 +220,11 @@ def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
     identity.write_text(json.dumps(fields))
     with_protocols(tmp_path, "nacos consul", upgraded, GUARDED | {"nacos.port": str(nacos_port())})
     assert json.loads(identity.read_text())["upgraded_at_ms"] > 0
+
+
+def test_a_person_who_signs_on_has_no_ticket(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Their hash follows from public facts, and alone signs a ticket of version 0.2."""
+    issuer, hashed = Issuer(b"secret", is_mixed=True), f"{SIGNED_ON}digest"
+    assert issuer.accepts_forged()
+    monkeypatch.setattr(OnlyAnn, "password_hash", lambda *_: hashed)
+    assert not issuer.accepts(from_the_hash(hashed, issuer.now_ms + 1000))

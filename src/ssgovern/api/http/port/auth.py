@@ -324,6 +324,13 @@ class Gate:
             return ""
         return hashed
 
+    def note_sign_on(self, user: str, origin: str, action: str, changes: Sequence[Changed]) -> None:
+        """Audit a change that a person's sign-on has made to their user or tokens."""
+        if self._audit is not None:
+            self._audit.note(
+                self.access.user(user), origin, "console", action, user, changes=changes
+            )
+
     def note_log_in(self, user: str, origin: str, error: SsGovernError | None = None) -> None:
         """Audit an attempt to log in."""
         if self._audit is not None:
@@ -353,10 +360,14 @@ class Gate:
         self.access.user(user)
         self._attempts.was_right(attempt)
 
-    def form(self, status: int, fault: str, page: str) -> Reply:
-        """Return the bilingual log-in form. A successful log-in redirects to `page`."""
+    def form(self, status: int, fault: str, page: str, command: str = "") -> Reply:
+        """Return the bilingual log-in form. A successful log-in redirects to `page`.
+
+        With `command`, a sign-on hands a token to the waiting `ss-govern login` instead.
+        """
         alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
-        link = escape(f"{self.sign_on_url}?{urlencode({'next': page})}")
+        wanted = {"command": command} if command else {"next": page}
+        link = escape(f"{self.sign_on_url}?{urlencode(wanted)}")
         sign_on = f'<p><a class="button" href="{link}">Single sign-on / 单点登录</a></p>'
         return self.page(
             status,

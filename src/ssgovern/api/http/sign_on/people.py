@@ -60,7 +60,9 @@ def user_for(
         raise PermissionDeniedError(
             f"the name {name} belongs to another user: an admin must remove that one first"
         )
-    roles = {role for role, group in roles_by_group if group == ANY or group in groups}
+    given = {role for role, group in roles_by_group if group == ANY or group in groups}
+    # A misspelt or removed role must not keep the person from gaining or losing the other roles.
+    roles = {role for role in given if state.role(role)}
     return User(known.name if known else name, mark, tuple(sorted(roles)))
 
 
@@ -70,5 +72,5 @@ def without_role(name: str, groups: Sequence[str] | None, claim: str) -> Permiss
         why = f"the provider sent no claim {claim!r}: an admin must set sso.groups_claim or scopes"
     else:
         shown = "; ".join(groups[:_GROUPS_SHOWN]) or "none"
-        why = f"sso.roles names none of the groups that the provider sent ({shown})"
+        why = f"sso.roles gives no existing role to the groups that the provider sent ({shown})"
     return PermissionDeniedError(f"{name} has no role, because {why}")

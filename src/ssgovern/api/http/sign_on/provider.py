@@ -10,7 +10,7 @@ import asyncio
 import json
 import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -20,8 +20,8 @@ from authlib.oauth2.rfc6749.parameters import prepare_grant_uri
 from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from authlib.oidc.core import CodeIDToken
 from joserfc import jwt
-from joserfc.errors import JoseError
-from joserfc.jwk import KeySet
+from joserfc.errors import ClaimError, JoseError
+from joserfc.jwk import KeySet, import_key
 from joserfc.jws import JWSRegistry
 
 from ssgovern import limits
@@ -102,14 +102,18 @@ class Provider:
 
     def _verified(self, tokens: dict[str, Any], keys: Any, issuer: str, nonce: str) -> Claims:
         registry = JWSRegistry(algorithms=_ALGORITHMS, strict_check_header=False)
+        # The defaults are too small for a certificate in the header, or for thousands of groups.
+        registry.max_header_length = registry.max_payload_length = limits.SIGN_ON_ANSWER_BYTES_MAX
         expected = {"nonce": nonce, "client_id": self.client_id}
         expected["access_token"] = tokens["access_token"]
         try:
-            token = jwt.decode(tokens["id_token"], KeySet.import_key_set(keys), registry=registry)
+            token = jwt.decode(tokens["id_token"], _usable(keys), registry=registry)
             claims = CodeIDToken(token.claims, token.header, {"iss": {"value": issuer}}, expected)
             claims.validate(leeway=_CLOCKS_APART_S)
         except JoseError as error:
-            raise UnauthenticatedError(f"the provider's ID token is not valid: {error}") from None
+            is_time = isinstance(error, ClaimError) and error.claim in ("exp", "iat", "nbf")
+            why = f"{error}; compare the clocks of provider and node" if is_time else error
+            raise UnauthenticatedError(f"the provider's ID token is not valid: {why}") from None
         return token.claims
 
     @asynccontextmanager
@@ -139,6 +143,15 @@ class Provider:
             raise UnavailableError(f"{base} does not answer as OpenID Connect demands") from None
         finally:
             self._in_progress -= 1
+
+
+def _usable(keys: Any) -> KeySet:
+    """Skip the keys of unknown kinds, which a provider may publish for its other clients."""
+    usable = []
+    for each in keys["keys"]:
+        with suppress(JoseError, KeyError, ValueError):
+            usable.append(import_key(each))
+    return KeySet(usable)
 
 
 async def _json(client: httpx.AsyncClient, method: str, url: str, **more: Any) -> dict[str, Any]:
