@@ -86,6 +86,18 @@ def test_commands_and_http_show_what_is_stuck(bank: Bank) -> None:
         assert "ssgovern_transactions_stuck 1.0" in http.get("/metrics").text
 
 
+def test_errors_point_to_the_commands_of_transactions(bank: Bank) -> None:
+    """The usual advice for a missing name is about services."""
+    node = ("-s", bank.site.node.address, "--token", bank.site.token)
+    for words, advice in (
+        (("show", "nothing"), "list"),
+        (("settle", bank.xid, "--branch", "2"), "show ID"),
+    ):
+        failed = run_forked("transactions", *words, *node)
+        assert failed.returncode == 1
+        assert failed.stderr.rstrip(".\n").endswith(f"; see `ss-govern transactions {advice}`")
+
+
 def test_a_restore_holds_orders_until_a_retry(bank: Bank, tmp_path: Path) -> None:
     """The restored node keeps the locks, accepts no decision, and sends nothing by itself."""
     backup = str(tmp_path / "backup")

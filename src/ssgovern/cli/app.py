@@ -209,7 +209,7 @@ class LazyGroup(click.Group):
 def print_error(error: SsGovernError, *, as_json: bool) -> None:
     """Print an error and the suggested next step to standard error, as text or JSON."""
     next_step = _NEXT.get(error.code, "")
-    if "rollout" in error.fields:
+    if "rollout" in error.fields or "command" in error.fields:
         # These messages name their own next step.
         next_step = ""
     if error.code is ErrorCode.UNAVAILABLE and error.retry is Retry.NEVER:

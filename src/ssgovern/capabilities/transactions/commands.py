@@ -54,7 +54,12 @@ async def _operating(target: Target) -> AsyncIterator[TransactionOperator]:
     from ssgovern.capabilities.transactions.operating import TransactionOperator
 
     async with connected(target) as registry:
-        yield TransactionOperator(registry)
+        try:
+            yield TransactionOperator(registry)
+        except (NotFoundError, RevisionConflictError) as error:
+            command = "ss-govern transactions " + ("list" if "id" in error.fields else "show ID")
+            fields = {**error.fields, "command": command}
+            raise type(error)(f"{error.message}; see `{command}`", **fields) from None
 
 
 def _time(time_ms: int) -> str:
