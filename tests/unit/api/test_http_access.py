@@ -114,6 +114,8 @@ def test_each_operation_respects_the_scope_of_a_role(where: str, site: Guarded) 
             is_one = "{service}" in operation.path or "{item}" in operation.path
             of_another = is_one and service == "hidden"
             of_all = operation.id in OF_THE_CLUSTER or operation.action == "admin"
+            # A transaction spans services, so it takes the right for its whole namespace.
+            of_all |= operation.action.startswith("transactions-")
             if answer.status_code != 400 or operation.body is None:
                 assert (answer.status_code == 403) is (of_another or of_all), operation.id
             assert of_another or "hidden" not in answer.text, operation.id

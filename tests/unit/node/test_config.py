@@ -99,6 +99,10 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "seata.allowed_networks": "10.0.0.0/8",
         "seata.advertise": "10.0.0.1:8091",
         "seata.domains": "pay_*=pay",
+        "sso.issuer": "https://id.example",
+        "sso.client_id": "govern",
+        "sso.client_secret_file": str(tmp_path / "secret"),
+        "sso.roles": "admin=cn=a,ou=b",
         "tls.cert": "c",
         "tls.key": "k",
         "tls.ca": "a",
@@ -111,6 +115,9 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
     if key.name.startswith("tls."):
         others = ("tls.cert", "tls.key", "tls.ca")
         clustered = {name: str(special[name]) for name in others if name != key.name}
+    if key.name == "sso.issuer":
+        others = ("sso.client_id", "sso.roles", "http.public_url")
+        clustered = {name: str(special[name]) for name in others}
     value = special.get(key.name, {str: "a77", bool: not key.default}.get(key.kind, 77))
     text = str(value).lower() if isinstance(value, bool) else str(value)
     section, _, leaf = key.name.rpartition(".")

@@ -54,7 +54,7 @@ async def login(target: Target, console: str, no_browser: bool) -> int:
     return print_done(target, f"Logged in to {target.server}; saved in {saved_logins.path()}.")
 
 
-@click.command()
+@click.command(epilog="\b\nExamples:\n  ss-govern logout -s registry-1.example:7420")
 @client_command
 async def logout(target: Target) -> int:
     """Delete the token that `login` has saved for --server."""
