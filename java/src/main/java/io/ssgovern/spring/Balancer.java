@@ -2,11 +2,13 @@ package io.ssgovern.spring;
 
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Locale;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.DoubleSupplier;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.DefaultResponse;
 import org.springframework.cloud.client.loadbalancer.EmptyResponse;
@@ -15,9 +17,11 @@ import org.springframework.cloud.client.loadbalancer.RequestData;
 import org.springframework.cloud.client.loadbalancer.RequestDataContext;
 import org.springframework.cloud.client.loadbalancer.Response;
 import org.springframework.cloud.client.loadbalancer.RetryableRequestContext;
+import org.springframework.cloud.loadbalancer.core.ReactorLoadBalancer;
 import org.springframework.cloud.loadbalancer.core.ReactorServiceInstanceLoadBalancer;
 import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
 import reactor.core.publisher.Mono;
@@ -88,12 +92,20 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
     long nowMs = System.currentTimeMillis();
     if (nowMs - warnedMs > WARNING_PAUSE_MS) {
       warnedMs = nowMs;
-      LOG.warn(
-          refusal.rule().isEmpty()
-              ? "no instance of " + service + " takes traffic; see `ss-govern get " + service + "`"
-              : refusal.rule() + " says `otherwise: fail`, and finds no instance of " + service);
+      LOG.warn(reason(service, followed.now(), refusal.rule()));
     }
     return new EmptyResponse();
+  }
+
+  static String reason(String service, Target target, String rule) {
+    if (target == Target.UNKNOWN) {
+      return "no node has sent the instances of " + service + "; see \"cannot follow\" in this log";
+    } else if (!rule.isEmpty()) {
+      return rule + " says `otherwise: fail`, and finds no instance of " + service;
+    }
+    String lower = service.toLowerCase(Locale.ROOT);
+    String hint = lower.equals(service) ? "" : ". Names are case-sensitive: is it " + lower + "?";
+    return "no instance of " + service + " takes traffic; see `ss-govern services`" + hint;
   }
 
   private static Facts.Message messageOf(RequestData request) {
@@ -115,11 +127,23 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
 
   /** Spring builds a child context from this for each called service. */
   static class PerService {
+    /** Primary, because Spring finds no instance at all if it finds two balancers. */
     @Bean
-    @ConditionalOnMissingBean
+    @Primary
     ReactorServiceInstanceLoadBalancer ssGovernBalancer(
         Environment environment, Follower follower, SwitchAnswers answers) {
       return new Balancer(LoadBalancerClientFactory.getName(environment), follower, answers);
+    }
+
+    @Bean
+    SmartInitializingSingleton ssGovernOtherBalancers(ListableBeanFactory beans) {
+      return () -> {
+        for (String name : beans.getBeanNamesForType(ReactorLoadBalancer.class)) {
+          if (!(beans.getBean(name) instanceof Balancer)) {
+            LOG.warn("the balancer " + name + " is not used: ss-govern's rules choose instances");
+          }
+        }
+      };
     }
   }
 }

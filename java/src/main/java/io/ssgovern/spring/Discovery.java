@@ -34,6 +34,12 @@ final class Discovery implements DiscoveryClient {
     return "ss-govern";
   }
 
+  /** Ahead of an old discovery starter that is still on the class path. */
+  @Override
+  public int getOrder() {
+    return DEFAULT_ORDER - 1;
+  }
+
   @Override
   public List<ServiceInstance> getInstances(String service) {
     Follower.Followed followed = follower.follow(service);
@@ -46,6 +52,10 @@ final class Discovery implements DiscoveryClient {
   /** Returns the last names while no node answers, so that the application stays healthy. */
   @Override
   public List<String> getServices() {
+    if (follower.isCutOff) {
+      // Actuator's health check asks this, and must not wait for each node to time out.
+      return names;
+    }
     try {
       List<String> found = new ArrayList<>();
       String token = "";
@@ -69,6 +79,11 @@ final class Discovery implements DiscoveryClient {
     @Override
     public String description() {
       return blocking.description();
+    }
+
+    @Override
+    public int getOrder() {
+      return blocking.getOrder();
     }
 
     @Override

@@ -33,6 +33,7 @@ final class Follower implements AutoCloseable {
   private static final Duration POLL_MAX = Duration.ofSeconds(60);
   private static final long FIRST_LIST_S = 5;
   private static final int SERVICES_MAX = 256;
+  private static final int NAME_CHARS_MAX = 512;
   private static final int FAULT_CHARS_MAX = 200;
 
   private record Key(String service, boolean isOwn) {}
@@ -55,6 +56,9 @@ final class Follower implements AutoCloseable {
 
   /** The lanes that requests enter at this service. */
   final Followed own;
+
+  /** Whether the last poll has reached no node. */
+  volatile boolean isCutOff;
 
   private final Nodes nodes;
   private final String path;
@@ -91,6 +95,9 @@ final class Follower implements AutoCloseable {
     if (!followed.containsKey(key)) {
       if (followed.size() >= SERVICES_MAX) {
         throw new IllegalStateException("a process can call " + SERVICES_MAX + " services at most");
+      } else if (key.service.length() > NAME_CHARS_MAX) {
+        // A node would reject every poll that has it, and with it all other services.
+        throw new IllegalArgumentException("no service has a name this long");
       }
       followed.put(key, new Followed());
       followed.get(key).ready.completeOnTimeout(null, FIRST_LIST_S, TimeUnit.SECONDS);
@@ -157,11 +164,13 @@ final class Follower implements AutoCloseable {
   private String pollOnce() throws InterruptedException {
     try {
       Json answer = nextPoll().get(POLL_MAX.toSeconds(), TimeUnit.SECONDS);
+      isCutOff = false;
       answer.get("services").list(each -> each).forEach(this::apply);
       return null;
     } catch (CancellationException forAnotherService) {
-      return null;
+      return pollOnce();
     } catch (ExecutionException e) {
+      isCutOff = !(e.getCause() instanceof Nodes.RejectedException);
       return e.getCause().getMessage();
     } catch (TimeoutException | RuntimeException e) {
       // This loop must outlive any answer, or the process would keep its lists for ever.

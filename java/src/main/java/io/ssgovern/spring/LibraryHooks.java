@@ -12,6 +12,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.concurrent.Callable;
 import java.util.stream.Stream;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
@@ -31,6 +32,9 @@ import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.http.HttpHeaders;
 import org.springframework.http.HttpRequest;
 import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.web.context.request.NativeWebRequest;
+import org.springframework.web.context.request.async.CallableProcessingInterceptor;
+import org.springframework.web.context.request.async.WebAsyncUtils;
 import org.springframework.web.filter.OncePerRequestFilter;
 import org.springframework.web.reactive.function.client.ClientRequest;
 import org.springframework.web.server.ServerWebExchange;
@@ -81,12 +85,28 @@ final class LibraryHooks implements ImportSelector {
               request.getQueryString(),
               request.getRemoteAddr(),
               name -> Collections.list(request.getHeaders(name)));
-      CallContext before = Lanes.swap(admit(follower, settings, message));
+      CallContext context = admit(follower, settings, message);
+      WebAsyncUtils.getAsyncManager(request)
+          .registerCallableInterceptor(Callables.class, new Callables(context));
+      CallContext before = Lanes.swap(context);
       try {
         chain.doFilter(request, response);
       } finally {
         Lanes.swap(before);
       }
+    }
+  }
+
+  /** For a controller's Callable or StreamingResponseBody, whichever executor runs it. */
+  record Callables(CallContext context) implements CallableProcessingInterceptor {
+    @Override
+    public <T> void preProcess(NativeWebRequest request, Callable<T> task) {
+      Lanes.swap(context);
+    }
+
+    @Override
+    public <T> void postProcess(NativeWebRequest request, Callable<T> task, Object result) {
+      Lanes.swap(null);
     }
   }
 

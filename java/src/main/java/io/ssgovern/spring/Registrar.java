@@ -29,6 +29,9 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
   private static final Log LOG = LogFactory.getLog(Registrar.class);
   private static final long RETRY_MS = 500;
 
+  /** Spring Cloud's own switch, which {@code @EnableDiscoveryClient(autoRegister)} sets too. */
+  private static final String AUTOMATIC = "spring.cloud.service-registry.auto-registration.enabled";
+
   private final ApplicationContext context;
   private final SsGovernProperties settings;
   private final Nodes nodes;
@@ -39,6 +42,7 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
   private int port;
   private String host;
   private volatile String path;
+  private volatile boolean wasRegistered;
   private boolean isRegistered;
   private boolean isFailing;
   private boolean isDraining;
@@ -79,7 +83,11 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
   private void start(Environment environment) throws InterruptedException {
     int served = environment.getProperty("local.server.port", Integer.class, 0);
     port = settings.port() == null ? served : settings.port();
-    if (!settings.register() || port <= 0) {
+    Leftovers.warnings(context).forEach(LOG::warn);
+    if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
+      return;
+    } else if (port <= 0) {
+      LOG.info("not registering, as no embedded web server runs; for a WAR, set ssgovern.port");
       return;
     } else if (follower.caller.name().isEmpty()) {
       throw new IllegalStateException("set spring.application.name, or ssgovern.register=false");
@@ -145,6 +153,7 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
             "ttl_ms", settings.ttl().toMillis());
     nodes.send("PUT", path, instance, lease, Duration.ZERO);
     isRegistered = true;
+    wasRegistered = true;
     LOG.info("registered " + service + " at " + id);
   }
 
@@ -165,7 +174,7 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
       timer.shutdownNow();
     }
     // A caller may have chosen this instance just before it confirmed.
-    Thread.sleep(path == null ? 0 : settings.drainPause().toMillis());
+    Thread.sleep(wasRegistered ? settings.drainPause().toMillis() : 0);
   }
 
   private void report(Json drained) throws IOException, InterruptedException {

@@ -79,7 +79,17 @@ public class SsGovernAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   TaskDecorator ssGovernTaskDecorator() {
-    return Lanes::carry;
+    return AsyncLanes::decorate;
+  }
+
+  @Bean
+  static AsyncLanes ssGovernAsyncLanes() {
+    return new AsyncLanes();
+  }
+
+  @Bean
+  Heartbeats ssGovernHeartbeats(ApplicationContext context, Discovery discovery) {
+    return new Heartbeats(context, discovery);
   }
 
   private static String or(String own, Environment environment, String property) {
