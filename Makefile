@@ -40,7 +40,7 @@ compat: venv-dev ## Test with real Eureka, Nacos, Consul and DNS clients; needs 
 	@scripts/compat.sh $(ARGS)
 
 soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=30
-	@$(BIN)/pytest -q -s tests/soak/soak.py
+	@$(BIN)/pytest -q -s --log-level CRITICAL tests/soak/soak.py
 
 check: venv-dev ## Lint and the fast tests: run this after every change
 	@scripts/test.sh check
