@@ -20,7 +20,8 @@ _PROGRAM_MAX = 50_000
 _TOKEN = re.compile(
     r"(?s)(\((?:\?[^:)]*:)?)|\{(?:\d*,)?(\d+),?\}|(\[\^?\]?(?:\\.|[^\]\\])*\])|\\x..|\\.|."
 )
-_MEMBER = re.compile(r"(?s)\\x..|\\.|.")
+_MEMBER = re.compile(r"(?s)(?:\\x..|\\.|.)(?:-(?:\\x..|\\.|[^\]]))?")
+"""A character or a range in a class; either is one instruction."""
 
 
 def with_few_headers(rules: RuleSet) -> tuple[RuleSet, list[str]]:
