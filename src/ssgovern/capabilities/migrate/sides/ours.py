@@ -23,6 +23,7 @@ from ssgovern.client.registering.registration import checked
 from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import (
     InvalidArgumentError,
+    NotFoundError,
     NotOwnerError,
     PermissionDeniedError,
     SsGovernError,
@@ -116,13 +117,22 @@ class OurSide:
             # STOPPING, so that it receives no traffic in between.
             metadata = {**instance.metadata, DIGEST: ""}
             await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
-            await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
+            if not await self._update(target, native_pb2.InstanceChange(out_of_service=True)):
+                return True
         before = (await self._register(copy, instance)).before
         # Reset any operator overrides on the copy. They would hide the values that were just
         # registered, possibly including the digest in the metadata.
         if before.HasField("own") or (before.out_of_service and wanted.enabled):
             change = native_pb2.InstanceChange(out_of_service=not wanted.enabled, reset=True)
+            await self._update(target, change)
+        return True
+
+    async def _update(self, target: InstanceRef, change: native_pb2.InstanceChange) -> bool:
+        """Return False if a second bridge has removed the copy; the next step writes it again."""
+        try:
             await self._registrar.update(target, change)
+        except NotFoundError:
+            return False
         return True
 
     async def remove(self, copy: SideInstance) -> None:
