@@ -82,7 +82,7 @@ class Soak:
             await asyncio.sleep(5)
 
     def still_growing(self) -> list[str]:
-        """Print the peak of each third of the run; return what rose by a tenth in the last."""
+        """Print the peak of each third of the run; return what rose by 2 % in the last."""
         size, growing = len(self.samples) // 3, []
         thirds = [self.samples[n * size : (n + 1) * size] for n in range(3)]
         for name, (index, kind) in itertools.product(self.samples[0], enumerate(Usage._fields)):
@@ -90,7 +90,7 @@ class Soak:
             if peaks[0]:
                 print(f"{name:10} {kind:13}", *(f"{each:13,}" for each in peaks))
             bound = max(peaks[1], TELEMETRY_BYTES * (name == "telemetry"))
-            if peaks[2] > 1.1 * bound + SLACK[index]:
+            if peaks[2] > 1.02 * bound + SLACK[index]:
                 growing.append(f"{name}: {kind}")
         return growing
 
