@@ -8,7 +8,8 @@ any simulation that patches one. `tests/unit/compiled/test_bypassed.py` keeps th
 _NAMES = """
     _check _check_printable _check_word _has_everywhere _register _registered_of
     _WriteReply.__init__ _WriteReply._before batch check_instance check_instance_id check_metadata
-    check_registered check_text check_weight decode encode encode_frame encode_result
+    check_instance_size check_registered check_text check_weight decode encode encode_frame
+    encode_result
     FrameConnection.is_open FrameConnection.send FrameReader.buffered_bytes FrameReader.next_frame
     FrameReader.receive_data Hosts.check instance_id InstanceToRegister.__init__ is_idle_read
     NativeConnection._on_push NativeConnection._on_register NativeConnection.can_push
