@@ -128,7 +128,9 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         for path in ("silences/default?for=1h", "receivers/ops/test"):
             assert page.evaluate(post, f"/do/telemetry/{path}") == 403
 
+        # Another browser, because a late refresh of the Chinese page would set the language again.
+        page = opened("rita", READER)
         guarded.registry.register("orders", instance_id="another", port=81)
-        page.goto("/?lang=en")
+        page.goto("/")
         expect(page.locator("#health")).to_contain_text("Clearing: too few", timeout=WAIT_MS)
         expect(page.locator("#health")).not_to_contain_text("Something is broken")
