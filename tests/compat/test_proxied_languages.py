@@ -75,7 +75,7 @@ def test_one_lane_travels_through_the_gateway_java_go_and_python(site: Site) -> 
         assert get(port, baggage="ssg.lane=gray") == (200, "base base base")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def stock(site: Site) -> Iterator[None]:
     """A gRPC service whose two instances answer with their versions."""
     with ExitStack() as stack:
