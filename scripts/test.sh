@@ -132,7 +132,7 @@ real_time() {
 # priority protects the deadlines of those processes, and is the reason for the longer time-out.
 simulations() {
     stage "tests: long simulations and planted bugs" nice -n 15 \
-        "$bin/pytest" -q -m slow -n "$workers" --dist worksteal --timeout 1200 "${without_real[@]}"
+        "$bin/pytest" -q -m slow -n "$workers" --dist worksteal --timeout 3000 "${without_real[@]}"
     stage "simulation: fixed seeds" nice -n 15 \
         "$bin/python" -m ssgovern.sim --end-early --seeds "${SMOKE_SEEDS:-0-49}" --jobs "$workers"
 }
