@@ -711,6 +711,8 @@ TLS_EXPIRY_WARN_MS = 24 * 3_600_000
 # --- replication --------------------------------------------------------------------------
 REPLICATION_ENTRIES_RETAINED = 2_048
 """Entries per shard kept in memory for lagging replicas. Those further behind get a snapshot."""
+REPLICATION_RETAINED_MS = 60_000
+"""Such an entry stays up to twice this long, and at a primary while a replica lacks it."""
 REPLICATION_BACKLOG_MAX = 64
 """How many replication messages may wait for a shard that is changing its role or writing to disk.
 Further messages are dropped, and the primary resends them.

@@ -245,13 +245,13 @@ class ReplicaLog:
         self._promised = first.promised
         self._story.append(f"disk write failed and the tail was rolled back to {self.log.tail}")
 
-    def release(self, retain: int) -> None:
-        """Compact the log to its last `retain` entries.
+    def release(self, retain: int, expired: int = 0) -> None:
+        """Compact the log to its last `retain` entries, and up to the revision `expired`.
 
         Entries that are uncommitted, or that a rollback would make uncommitted again, are kept too.
         """
         safe = self._pending[0].committed if self._pending else self.committed
-        self.log.release(min(safe, self.log.tail_revision - retain))
+        self.log.release(min(safe, max(expired, self.log.tail_revision - retain)))
 
     # --- internals -------------------------------------------------------------------------
 

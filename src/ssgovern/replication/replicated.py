@@ -342,12 +342,14 @@ class ReplicatedPrimary:
         self._sent = tail
         return (self.shard, self.epoch, after, committed, entries), targets, has_others
 
-    def release(self, retain: int) -> None:
+    def release(self, retain: int, expired: int = 0) -> None:
         """Compact committed entries except the last `retain`.
 
         A replica that needs a compacted entry gets a snapshot. More entries are kept while a
         replica catches up. Otherwise, on a busy shard, the entries after a snapshot would be gone
         by the time the replica installed it, and the replica would need snapshots forever.
+
+        Entries up to the revision `expired` are compacted as soon as every replica has them.
         """
         following = [
             progress.matched
@@ -356,7 +358,9 @@ class ReplicatedPrimary:
         ]
         behind = self.tail - min(following, default=self.tail)
         retain = max(retain, min(behind, _CATCH_UP_RETENTION_FACTOR * retain))
-        self._log.release(min(self.committed, self.tail - retain))
+        for progress in self._progress.values():
+            expired = min(expired, progress.matched)
+        self._log.release(min(self.committed, max(expired, self.tail - retain)))
 
     # --- events from replicas --------------------------------------------------------------
 

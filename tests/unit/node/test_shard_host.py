@@ -20,6 +20,7 @@ from hosting import (
     state_with,
 )
 
+from ssgovern import limits
 from ssgovern.controller.state import NodeRegistered
 from ssgovern.errors import DiskFullError, OutcomeUnknownError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition
@@ -495,5 +496,26 @@ def test_dropping_a_shard_waits_for_disk_space() -> None:
         await settle()
         assert node.wal.of(SHARD)[3:] == [(CUT, 0, 0), (ENTRY, 1, 1), (ENTRY, 1, 2)]
         assert node.states[SHARD].position == LogPosition(1, 2)
+
+    simulate(body)
+
+
+# --- memory ----------------------------------------------------------------------------------
+
+RETAINED_S = limits.REPLICATION_RETAINED_MS / 1000.0
+
+
+def test_a_replica_releases_old_entries_of_a_quiet_shard() -> None:
+    """Committed entries leave memory by age, however few they are; uncommitted ones stay."""
+
+    async def body(node: Hosting) -> None:
+        node.found()
+        node.agree(s0=row(1, 2, primary=2))
+        await settle()
+        node.append(1, ORIGIN, "", "a", "b", committed=2)
+        await asyncio.sleep(RETAINED_S - 1)
+        assert node[SHARD].log.base == ORIGIN
+        await asyncio.sleep(RETAINED_S + 3)
+        assert (node[SHARD].log.base.revision, node[SHARD].log.tail_revision) == (2, 3)
 
     simulate(body)

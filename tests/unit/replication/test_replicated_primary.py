@@ -351,6 +351,23 @@ def test_a_replica_behind_the_log_gets_a_snapshot(make: Make) -> None:
     assert len(appends(primary.on_tick(2), B)) == 1
 
 
+def test_expired_entries_stay_while_a_replica_lacks_them(make: Make) -> None:
+    """A node that was away for long catches up from the log, which is then released."""
+    primary = make(ME, B, catch_up_ticks_max=0)
+    own(primary, 11)
+    held(primary, B, 11)
+    primary.on_assigned(row(ME, version=2), 0)
+    put(primary, 10)
+    own(primary, 21)
+    primary.on_tick(0)
+    primary.release(100, expired=18)
+    assert primary._log.base.revision <= 11
+    for node, _ in primary.lags():
+        held(primary, node, 21)
+    primary.release(100, expired=18)
+    assert primary._log.base.revision == 18
+
+
 def test_the_log_is_retained_during_a_snapshot(make: Make) -> None:
     """Entries written during a snapshot are retained, so the replica needs no second one."""
     primary = make(ME, B, catch_up_ticks_max=4)

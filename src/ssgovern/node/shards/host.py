@@ -114,6 +114,9 @@ class ShardHost:
         self._unannounced: dict[ShardId, None] = {}
         """The shards whose replicas may not have been told about the latest commit yet."""
         self._announcing = False
+        self._tails: dict[ShardId, int] = {}
+        """Each log's last revision at the start of this period of retention."""
+        self._tails_expire_ms = 0
         self._lease_until_ms = 0.0
         self.lease_given_up = False
         self.receiving = True
@@ -642,16 +645,26 @@ class ShardHost:
         now_ms = self._now_ms()
         for shard, primary in list(self.primaries.items()):
             self._perform(self.hosted[shard], primary.on_tick(now_ms))
+        expired = self._expired_revisions(now_ms)
         for hosted in self.hosted:
             core = hosted.primary or hosted.replica
             if core is not None and not hosted.switching:
-                core.release(limits.REPLICATION_ENTRIES_RETAINED)
+                core.release(limits.REPLICATION_ENTRIES_RETAINED, expired.get(hosted.shard, 0))
                 self._applier.maybe_settle(hosted)
             row = self.shards.row(hosted.shard)
             if row.primary == self._node:
                 self._maybe_resign(hosted, row)
         self._driver.note_committed(self._states)
         self.flush()
+
+    def _expired_revisions(self, now_ms: int) -> dict[ShardId, int]:
+        """Once in each period of retention, return where the logs ended a period ago."""
+        if now_ms < self._tails_expire_ms:
+            return {}
+        expired = self._tails
+        self._tails = {hosted.shard: hosted.log.tail_revision for hosted in self.hosted}
+        self._tails_expire_ms = now_ms + limits.REPLICATION_RETAINED_MS
+        return expired
 
     # --- queries ---------------------------------------------------------------------------
 

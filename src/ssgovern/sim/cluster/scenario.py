@@ -240,7 +240,7 @@ def draw_cluster(
         calm_s=rng.uniform(4.0, 8.0),
         chaos_s=chaos_s,
         lasting=lasting,
-        knobs=_draw_knobs(rng),
+        knobs=_draw_knobs(rng) | _draw_retention(seed),
         power_cut=rng.choice(list(PowerCut)),
         latency_s=rng.choice([0.0002, 0.0005, 0.002, 0.01]),
         loss=rng.choice([0.0, 0.0, 0.0, 0.01]) if not liveness else 0.0,
@@ -440,6 +440,12 @@ def _draw_clients(rng: random.Random, *, admin: bool) -> tuple[ClientPlan, ...]:
         )
         for number, kind in enumerate(kinds)
     )
+
+
+def _draw_retention(seed: int) -> dict[str, int]:
+    # A generator of its own keeps the other draws of known seeds.
+    rng = random.Random(f"{seed}/cluster/retention")
+    return {"REPLICATION_RETAINED_MS": rng.choice([500, 3_000])} if rng.random() < 0.2 else {}
 
 
 def _draw_knobs(rng: random.Random) -> dict[str, int]:
