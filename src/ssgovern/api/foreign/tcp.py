@@ -37,7 +37,10 @@ class TcpConnection(asyncio.Protocol, ABC):
 
     @abstractmethod
     def on_closed(self) -> None:
-        """Release the connection's state. Called once, whichever side closed it."""
+        """Release the connection's state. Called once, whichever side closed it.
+
+        It must leave no reference cycle, because a node never scans its old objects.
+        """
 
     @abstractmethod
     def check_rights(self) -> None:

@@ -56,6 +56,12 @@ class SeataServer:
             for connection in list(self.connections):
                 connection.on_tick()
 
+    def check(self, address: str, right: str, resource: str) -> None:
+        """Raise unless the client at an address has a right to a resource."""
+        caller = self.context.callers.by_token("", address)
+        namespace = self.settings.namespace
+        self.context.access.check(caller.principal, right, namespace, DEFAULT_GROUP, resource)
+
     def log_refusal(self, address: str, reason: str) -> None:
         """Log a reason, which the protocol often cannot carry, once for each client."""
         if (address, reason) not in self._logged:
@@ -101,7 +107,7 @@ class SeataConnection(TcpConnection):
         if self._client is not None:
             self._context.callers.by_token("", self.address)
             for resource in self._client.resources:
-                self._check(SERVE, resource)
+                self._server.check(self.address, SERVE, resource)
 
     def close(self, reason: str = "") -> None:
         if reason and self.transport is not None:
@@ -244,7 +250,7 @@ class SeataConnection(TcpConnection):
             for resource in b"".join(announced).decode(errors="replace").split(","):
                 if resource and resource not in client.resources:
                     check_resource(resource)
-                    self._check(SERVE, resource)
+                    self._server.check(self.address, SERVE, resource)
                     self._server.participants.add(self, client, resource)
         except SsGovernError as error:
             reason = error.message
@@ -266,15 +272,11 @@ class SeataConnection(TcpConnection):
         domain = server.settings.domain_of(service_group)
         client = self._client = SeataClient(wire.version_of(version), application, domain, peer)
         fitting = (one for one in (server.advertised, own) if _fits_into_xid(one))
+        check = partial(server.check, self.address, BEGIN, "*")
         self._requests = ClientRequests(
-            server.coordinator, client, next(fitting, NO_ADDRESS), partial(self._check, BEGIN, "*")
+            server.coordinator, client, next(fitting, NO_ADDRESS), check
         )
         return client
-
-    def _check(self, right: str, resource: str) -> None:
-        caller = self._context.callers.by_token("", self.address)
-        namespace = self._server.settings.namespace
-        self._context.access.check(caller.principal, right, namespace, DEFAULT_GROUP, resource)
 
 
 def _fits_into_xid(address: str) -> bool:

@@ -113,6 +113,7 @@ class ZooKeeperConnection(TcpConnection):
         del server.connections[self]
         self._watcher.close()
         self._queue.clear()
+        self._session = self._requests = None
         if session is not None:
             del server.by_session[session.id]
             server.leases.on_closed(session, min(self._grace_ms, session.timeout_ms) / 1000.0)

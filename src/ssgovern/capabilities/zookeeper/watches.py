@@ -103,6 +103,8 @@ class Watcher:
     def close(self) -> None:
         """End all watches, and accept no more."""
         self._is_closed = True
+        # The connection holds this watcher, so its method would make a reference cycle.
+        self._send = lambda _frame: None
         for watch in list(self._held):
             self.remove(*watch)
 

@@ -112,6 +112,7 @@ class GrpcConnection(TcpConnection):
             self.session.is_open = False
             grpc.subscriptions.on_closed(self.session)
             grpc.holdings.on_closed(self.session)
+            self.session = None
 
     def check_rights(self) -> None:
         """Raise if the client has lost the right to a subscription or an instance."""
@@ -177,10 +178,12 @@ class GrpcConnection(TcpConnection):
         else:
             self._answering.add(call)
             self._answering_bytes += len(message)
-            self.port.start(self._answer(call, message))
+            self.port.start(self._answer(call, message, self.session))
 
-    async def _answer(self, call: GrpcCall, message: bytes) -> None:
-        response = await self._grpc.requests.answer(message, self._id, self.address, self.session)
+    async def _answer(self, call: GrpcCall, message: bytes, session: NacosSession | None) -> None:
+        # Since the call arrived, the same read may have set the session up, or closed it.
+        session = session or self.session
+        response = await self._grpc.requests.answer(message, self._id, self.address, session)
         self._answering.remove(call)
         self._answering_bytes -= len(message)
         self._http2.send(call, response)
