@@ -90,6 +90,14 @@ async def _get(port: int, path: str) -> int:
     return int(answer.partition(b"\r\n\r\n")[2]) if answer.startswith(b"HTTP/1.1 200") else 0
 
 
+async def _reaches_only(port: int, path: str, instance: int) -> bool:
+    """Whether five requests in a row reach one instance. Round robin sometimes gives two."""
+    for _ in range(5):
+        if await _get(port, path) != instance:
+            return False
+    return True
+
+
 async def _load(gateway: _Gateway, seconds: float) -> tuple[float, float]:
     """Return the requests a second, and the gateway's processor time for each."""
     before_s = sum(map(scheduled_s, gateway.pids))
@@ -210,8 +218,7 @@ async def _costs(bench: Bench, services: int) -> _Costs:
             began = time.perf_counter()
             await store.publish(check_text(text))
             async with asyncio.timeout(60):
-                # Round robin never reaches one instance twice in a row.
-                while {await _get(gateway.port, f"/{name}/") for _ in range(2)} != {ports[0]}:
+                while not await _reaches_only(gateway.port, f"/{name}/", ports[0]):
                     await asyncio.sleep(0.005)
             costs.rule_s.append(time.perf_counter() - began)
             await asyncio.sleep(0.5)

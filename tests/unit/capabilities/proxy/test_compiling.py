@@ -13,6 +13,8 @@ from compiled_rules import GATEWAY, SIDECAR, rules_of
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.conditions import ROUTES_MAX, route_matches
 from ssgovern.capabilities.proxy.compiling.expressions import numbers, over_bytes
+from ssgovern.capabilities.proxy.xds.encoding import TableEncoder, encode_message, message_class
+from ssgovern.capabilities.proxy.xds.resources import ResourceKind
 from ssgovern.capabilities.rules.language.model import NO_RULES, Match
 from ssgovern.capabilities.rules.language.reference import fits_pattern
 from ssgovern.model import Instance
@@ -98,3 +100,17 @@ def test_a_forgotten_service_frees_its_filters() -> None:
 def test_what_an_entry_cannot_match_is_refused(match: Match) -> None:
     with pytest.raises(ValueError, match="an entry can"):
         route_matches(match)
+
+
+def test_each_version_of_a_table_is_encoded_as_if_it_were_the_first() -> None:
+    """Reused hosts and routes never hide a change, a removal or a new order."""
+    rng, encoder = Random(0), TableEncoder()
+    decoded = message_class(ResourceKind.ROUTES).FromString
+    routes = [{"match": {"prefix": f"/{n}"}, "route": {"cluster": str(n)}} for n in range(2)]
+    for _ in range(300):
+        hosts = [
+            {"name": name, "domains": [rng.choice("xy")], "routes": rng.choices(routes, k=count)}
+            for name, count in zip(rng.sample("abc", 2), rng.choices(range(3), k=2), strict=True)
+        ]
+        table = {"name": "table", "virtual_hosts": hosts, "vhost_header": rng.choice("xy")}
+        assert decoded(encoder.encode(table)) == decoded(encode_message(ResourceKind.ROUTES, table))

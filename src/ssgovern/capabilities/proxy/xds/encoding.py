@@ -9,16 +9,16 @@ from __future__ import annotations
 import gzip
 import json
 from collections.abc import Mapping
-from functools import cache, lru_cache
+from functools import cache
 from importlib.resources import files
-from typing import Any
+from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 
 from ssgovern.capabilities.proxy.xds.resources import Json, ResourceKind
 
 TYPE_PREFIX = "type.googleapis.com/"
-_ROUTES_CACHED = 65_536
+_HOST = "envoy.config.route.v3.VirtualHost"
 
 
 @cache
@@ -44,22 +44,39 @@ def encode_message(name: str, fields: Json) -> bytes:
     return bytes(message.SerializeToString(deterministic=True))
 
 
-def encode_resource(kind: ResourceKind, resource: Json) -> bytes:
-    """Encode a resource. A route table costs little more than its new routes."""
-    if kind is not ResourceKind.ROUTES:
-        return encode_message(kind, resource)
-    # Concatenated messages merge, and repeated fields are appended.
-    table = message_class(kind).FromString(encode_message(kind, {**resource, "virtual_hosts": []}))
-    for host in resource.get("virtual_hosts", ()):
-        pieces = [{**host, "routes": []}, *({"routes": [each]} for each in host.get("routes", ()))]
-        encoded = b"".join(_piece_of_host(json.dumps(each)) for each in pieces)
-        table.virtual_hosts.add().MergeFromString(encoded)
-    return bytes(table.SerializeToString(deterministic=True))
+class _EncodedHost(NamedTuple):
+    fields: Json
+    value: bytes
+    routes: Mapping[str, bytes]
+    """Each route as a host that has nothing else, by the route's JSON."""
 
 
-@lru_cache(maxsize=_ROUTES_CACHED)
-def _piece_of_host(text: str) -> bytes:
-    return encode_message("envoy.config.route.v3.VirtualHost", json.loads(text))
+class TableEncoder:
+    """Encodes the versions of one route table. Each costs little more than its new routes."""
+
+    def __init__(self) -> None:
+        self._hosts: dict[str, _EncodedHost] = {}
+
+    def encode(self, table: Json) -> bytes:
+        """Encode a table, which must not be changed afterwards. Raises as `encode_message`."""
+        hosts = [self._encode_host(each) for each in table.get("virtual_hosts", ())]
+        self._hosts = {each.fields["name"]: each for each in hosts}
+        # Concatenated messages merge, and repeated fields are appended.
+        rest = encode_message(ResourceKind.ROUTES, {**table, "virtual_hosts": []})
+        return b"".join([rest, *(each.value for each in hosts)])
+
+    def _encode_host(self, host: Json) -> _EncodedHost:
+        before = self._hosts.get(host["name"]) or _EncodedHost({}, b"", {})
+        if before.fields == host:
+            return before
+        table = message_class(ResourceKind.ROUTES)()
+        message, routes = table.virtual_hosts.add(), {}
+        message.MergeFromString(encode_message(_HOST, {**host, "routes": []}))
+        for route in host.get("routes", ()):
+            text = json.dumps(route)
+            routes[text] = before.routes.get(text) or encode_message(_HOST, {"routes": [route]})
+            message.MergeFromString(routes[text])
+        return _EncodedHost(host, table.SerializeToString(deterministic=True), routes)
 
 
 @cache

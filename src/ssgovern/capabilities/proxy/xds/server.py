@@ -16,7 +16,12 @@ from pathlib import Path
 import grpc
 from google.protobuf.json_format import ParseError
 
-from ssgovern.capabilities.proxy.xds.encoding import TYPE_PREFIX, encode_resource, message_class
+from ssgovern.capabilities.proxy.xds.encoding import (
+    TYPE_PREFIX,
+    TableEncoder,
+    encode_message,
+    message_class,
+)
 from ssgovern.capabilities.proxy.xds.ordering import EncodedResource, PushOrder, XdsPush
 from ssgovern.capabilities.proxy.xds.resources import Json, ResourceKey, ResourceKind
 from ssgovern.runtime.tasks import cancelled
@@ -55,6 +60,7 @@ class AdsServer:
         self._catalogue: dict[ResourceKind, dict[str, EncodedResource]] = {
             kind: {} for kind in ResourceKind
         }
+        self._tables: dict[ResourceKey, TableEncoder] = {}
         self._malformed: dict[ResourceKey, str] = {}
         self._streams: list[_Stream] = []
         self._progress = asyncio.Event()
@@ -97,6 +103,7 @@ class AdsServer:
         self._malformed.pop(key, None)
         if resource is None:
             del self._given[key]
+            self._tables.pop(key, None)
             self._catalogue[key.kind].pop(key.name, None)
             return
         self._given[key] = resource
@@ -104,11 +111,16 @@ class AdsServer:
             each.get("lb_endpoints") for each in resource.get("endpoints", ())
         )
         try:
-            encoded = EncodedResource(encode_resource(key.kind, resource), is_empty)
+            encoded = EncodedResource(self._encode(key, resource), is_empty)
         except ParseError as error:
             self._malformed[key] = str(error)
         else:
             self._catalogue[key.kind][key.name] = encoded
+
+    def _encode(self, key: ResourceKey, resource: Json) -> bytes:
+        if key.kind is ResourceKind.ROUTES:
+            return self._tables.setdefault(key, TableEncoder()).encode(resource)
+        return encode_message(key.kind, resource)
 
     @property
     def confirmed(self) -> int:
