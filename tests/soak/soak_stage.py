@@ -111,7 +111,9 @@ class Stage:
 
 def _of(pid: int) -> Usage:
     process = psutil.Process(pid)
-    return Usage(process.memory_info().rss, process.num_fds())
+    memory = process.memory_info()
+    # Without the pages of files: the kernel evicts those at will, which would hide growth.
+    return Usage(memory.rss - memory.shared, process.num_fds())
 
 
 def _size(directory: Path) -> int:

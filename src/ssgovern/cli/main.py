@@ -10,9 +10,9 @@ from ssgovern.cli.exits import EXIT_USAGE
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    # Collect garbage less often. The objects that imports create are never freed, so collections
-    # during startup would only slow it down.
-    gc.set_threshold(200_000)
+    # Imports create no garbage, so the default of 700 would slow every start. A higher threshold
+    # would let a command that runs for days, such as the gateway, keep its garbage for hours.
+    gc.set_threshold(10_000)
     try:
         import click  # noqa: F401
     except ModuleNotFoundError:

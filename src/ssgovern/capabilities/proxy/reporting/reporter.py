@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -85,12 +86,8 @@ class EnvoyCounts(CallCounts):
         """Return the statistics that have grown, and the hosts of the clusters among them."""
         if (pid := self.pid) not in (None, self._read_pid):
             self._read_pid, self._totals, self._tally = pid, {}, ProxyTally(*self._own)
-        transport = httpx.HTTPTransport(uds=self._socket, verify=False)
-        with httpx.Client(transport=transport, trust_env=False, timeout=_READ_S) as client:
-
-            def get(path: str) -> str:
-                return client.get(f"http://envoy{path}").raise_for_status().text
-
+        with httpx.HTTPTransport(uds=self._socket, verify=False) as transport:
+            get = partial(_get, transport)
             get(statistics.MERGE_PATH)
             time.sleep(_MERGE_S)  # noqa: TID251 - never on the loop's thread
             totals = statistics.read_totals(get(statistics.STATISTICS_PATH))
@@ -98,6 +95,16 @@ class EnvoyCounts(CallCounts):
             hosts = statistics.read_hosts(get(statistics.hosts_path(clusters))) if clusters else {}
         self._totals = totals
         return grown, hosts
+
+
+def _get(transport: httpx.HTTPTransport, path: str) -> str:
+    # A client's response is a reference cycle, which would keep megabytes until a collection.
+    timeout = {"timeout": httpx.Timeout(_READ_S).as_dict()}
+    request = httpx.Request("GET", f"http://envoy{path}", extensions=timeout)
+    response = transport.handle_request(request)
+    response.request = request
+    response.read()
+    return response.raise_for_status().text
 
 
 class ProxyReporter:
