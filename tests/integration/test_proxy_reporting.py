@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import signal
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import httpx
 import pytest
 from callees import HttpCallee
 from certificates import Papers
@@ -20,6 +23,7 @@ from telemetry import Watched
 from waiting import wait_until
 
 import ssgovern.blocking
+from ssgovern.capabilities.proxy.reporting import reporter
 
 _TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 _ENTRIES = """
@@ -147,3 +151,35 @@ def test_spans_join_the_trace(shop: Shop) -> None:
         assert (gateway.end(), proxy.end()) == (0, 0)
     shop.shows("service=web&by=version&side=callee", {"w1": (len(web.seen), 0)})
     assert shop.watched.edges()["web", "orders"] == 1
+
+
+def test_the_caller_decides_whether_its_trace_is_sampled(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The share applies only to traces that a proxy begins; any other keeps its flag."""
+    monkeypatch.setitem(shop.site.env, "SS_GOVERN_REPORT_TRACE_SHARE", "0%")
+    ports = ("--listen-port", own := free_port())
+    proxy = shop.site.start("proxy", "--service", "cart", *ports).says("can call")
+    gateway, seen = shop.start_gateway(), shop.callees["v1"].seen
+    assert get(own, "/orders/1", host="orders") == (200, "v1")
+    for port, flag in product((own, shop.port), ("01", "00", "")):
+        parent = {"traceparent": f"00-{'7' * 32}-00f067aa0ba902b7-{flag}"} if flag else {}
+        assert get(port, "/orders/1", host="orders", **parent) == (200, "v1")
+        assert seen[-1].headers["traceparent"][-2:] == (flag or "00")
+    assert (gateway.end(), proxy.end()) == (0, 0)
+
+
+def test_statistics_are_freed_without_the_collector(shop: Shop) -> None:
+    """The agent reads megabytes of them every interval, and seldom collects garbage."""
+    gateway = shop.start_gateway()
+    [admin] = shop.site.path.glob(f"{shop.port}-*/admin.sock")
+
+    def responses() -> int:
+        return sum(type(each) is httpx.Response for each in gc.get_objects())
+
+    gc.collect()
+    before = responses()
+    with httpx.HTTPTransport(uds=str(admin), verify=False) as transport:
+        assert "orders" in reporter._get(transport, "/clusters")
+    assert responses() == before
+    gateway.end()

@@ -22,7 +22,7 @@ _TRACING: Resource = {
         },
         # The agent sets the share at run time, because a changed listener closes its connections.
         "random_sampling": {"value": 0},
-        "client_sampling": {"value": 0},
+        "client_sampling": {"value": 100},
         "custom_tags": [
             {"tag": name, "request_header": {"name": name}}
             for name in (ENTRY_HEADER, CALLER_HEADER)
@@ -33,13 +33,24 @@ _TRACING: Resource = {
         "typed_config": extension("request_id.uuid.v3.UuidRequestIdConfig", pack_trace_reason=False)
     },
 }
+_CLIENT_TRACE = {"key": "x-client-trace-id", "value": "%REQ(traceparent):55%"}
+_CONTINUING: Resource = {
+    "name": "continue-trace",
+    "typed_config": extension(
+        "http.early_header_mutation.header_mutation.v3.HeaderMutation",
+        mutations=[{"append": {"header": _CLIENT_TRACE, "append_action": "ADD_IF_ABSENT"}}],
+    ),
+}
+"""Envoy samples only if both it and the caller want to. This header leaves it to the caller."""
 
 
 def traced(listener: Resource) -> Resource:
     """Return an HTTP listener that sends its spans to the agent."""
     [chain] = listener["filter_chains"]
     [http] = chain["filters"]
-    http = {**http, "typed_config": {**http["typed_config"], **_TRACING}}
+    settings, early = {**http["typed_config"], **_TRACING}, "early_header_mutation_extensions"
+    settings[early] = [*settings.get(early, ()), _CONTINUING]
+    http = {**http, "typed_config": settings}
     return {**listener, "filter_chains": [{**chain, "filters": [http]}]}
 
 
