@@ -112,9 +112,10 @@ class SyncScene:
         return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=False)
 
     @contextmanager
-    def running(self) -> Iterator[subprocess.Popen[bytes]]:
+    def running(self, *more: str) -> Iterator[subprocess.Popen[bytes]]:
         with self.log.open("wb") as log:
-            process = subprocess.Popen([*self._command, "--interval=0.2"], stdout=log, stderr=log)
+            command = [*self._command, "--interval=0.2", *more]
+            process = subprocess.Popen(command, stdout=log, stderr=log)
         try:
             self.until_printed("in step")
             yield process
@@ -287,6 +288,15 @@ def test_export(scene: SyncScene) -> None:
     scene.install("sync.export={stock-*}")
     assert scene.once().returncode == 0
     assert sorted(scene.services()) == ["orders", "stock-db", "taken"]
+
+
+def test_a_missing_namespace_is_reported(scene: SyncScene) -> None:
+    """A running sync logs that it cannot export to a mistyped namespace."""
+    scene.install("sync.export={legacy}")
+    with scene.connect() as registry:
+        registry.register("legacy", host="203.0.113.1", port=8080)
+        with scene.running("--export-to=shpo", f"--kubeconfig={scene.here.plane.kubeconfig}"):
+            assert 'namespaces "shpo" not found' in scene.log.read_text()
 
 
 def test_nothing_is_removed_while_a_side_cannot_be_read(scene: SyncScene) -> None:

@@ -27,11 +27,12 @@ _MESSAGE_CHARS = 400
 
 
 class KubeRefusedError(OldRegistryError):
-    """The API server refused a request with this HTTP status."""
+    """The API server refused a request."""
 
-    def __init__(self, message: str, status: int) -> None:
+    def __init__(self, message: str, *, is_outdated: bool) -> None:
         super().__init__(message)
-        self.status = status
+        self.is_outdated = is_outdated
+        """Whether the object has changed since it was read, so that the next round may succeed."""
 
 
 class KubeApi:
@@ -116,7 +117,7 @@ class KubeApi:
                 if answer.status_code == 401:
                     access.on_rejected(token)
                 if not answer.is_success:
-                    raise _refusal(f"{method} {path}", answer.status_code, await answer.aread())
+                    raise _refusal(method, path, answer.status_code, await answer.aread())
                 yield answer
         except (httpx.LocalProtocolError, httpx.InvalidURL, UnicodeError):
             # Their text would quote the token.
@@ -189,16 +190,18 @@ def _parsed(body: bytes, needed: str = "metadata") -> KubeObject:
     return found
 
 
-def _refusal(request: str, status: int, body: bytes) -> OldRegistryError:
+def _refusal(method: str, path: str, status: int, body: bytes) -> OldRegistryError:
     try:
         said = f" ({_parsed(body, 'message')['message'][:_MESSAGE_CHARS]})"
     except OldRegistryError:
         said = ""
-    message = f"Kubernetes answered {status} to {request}{said}"
+    message = f"Kubernetes answered {status} to {method} {path}{said}"
     if status == 429 or status >= 500:
         return OldRegistryDownError(message)
     if status in (401, 403):
         message += "; docs/kubernetes.md lists the rights that this needs"
-    elif status == 404 and "istio" in request:
+    elif status == 404 and method == "GET" and "networking.istio.io" in path:
         message += "; --istio needs Istio 1.22 or newer"
-    return KubeRefusedError(message, status)
+    # A 404 to a POST means that the namespace is missing.
+    is_outdated = status == 409 or (status == 404 and method != "POST")
+    return KubeRefusedError(message, is_outdated=is_outdated)

@@ -100,6 +100,8 @@ def _from_files(files: list[Path], wanted: str | None) -> KubeAccess:
                 entry |= {
                     key: str(file.parent / entry[key]) for key in _PATH_KEYS if entry.get(key)
                 }
+                if os.sep in (command := (entry.get("exec") or {}).get("command", "")):
+                    entry["exec"]["command"] = str(file.absolute().parent / command)
                 named.setdefault((kind, each["name"]), entry)
     if (context := named.get(("context", wanted or ""))) is None:
         known = ", ".join(name for kind, name in named if kind == "context") or "none"

@@ -35,6 +35,8 @@ class Imports:
     instances: list[SideInstance] = field(default_factory=list)
     unclear: dict[str, str] = field(default_factory=dict)
     """The services whose instances cannot be told, each with the reason."""
+    skipped: dict[str, str] = field(default_factory=dict)
+    """The labelled Services that cannot have instances, each with the reason."""
 
     def add_namespace(
         self,
@@ -50,6 +52,12 @@ class Imports:
                 slices_of[labels_of(each).get(SLICE_OF, "")].append(each)
         for name, service in services.items():
             if labels_of(service).get(IMPORT, "").lower() != "true":
+                continue
+            if service["spec"].get("type") == "ExternalName":
+                self.skipped[f"{namespace}/{name}"] = (
+                    f"the Service {namespace}/{name} is not imported: an ExternalName has no pods;"
+                    " use `ss-govern register --host`"
+                )
                 continue
             ours = annotation_of(service, SERVICE) or name
             if (port := _chosen_port(service)) is None:
@@ -70,7 +78,18 @@ class Imports:
 def _chosen_port(service: KubeObject) -> KubeObject | None:
     wanted = annotation_of(service, PORT)
     ports: list[KubeObject] = service["spec"].get("ports") or []
-    return next((it for it in ports if wanted in ("", it.get("name"), str(it["port"]))), None)
+    named = [it for it in ports if wanted in ("", it.get("name"), str(it["port"]))]
+    targeted = [it for it in ports if wanted == str(it.get("targetPort"))]
+    return next(iter(named or targeted), None)
+
+
+def _port_metadata(port: KubeObject) -> dict[str, str]:
+    # gRPC ports often have a transport, such as kubernetes.io/h2c, as their `appProtocol`.
+    declared, named = (port.get(it, "").lower().partition("-")[0] for it in ("appProtocol", "name"))
+    return {
+        "protocol": "grpc" if "grpc" in (declared, named) else "",
+        "secure": "true" if (declared or named) == "https" else "",
+    }
 
 
 def _instances(
@@ -81,13 +100,13 @@ def _instances(
     numbers = [it.get("port") for it in listed.get("ports") or () if it.get("name", "") == name]
     if not any(numbers):
         return
-    is_grpc = (port.get("appProtocol") or name).lower().partition("-")[0] == "grpc"
+    of_port = _port_metadata(port)
     for endpoint in listed.get("endpoints") or ():
         host, target = endpoint["addresses"][0], endpoint.get("targetRef") or {}
         pod = pods.get(target["name"]) if target.get("kind") == "Pod" else {"metadata": {}}
         if pod is None:
             continue
-        metadata = {"lane": first_label(pod, LANE_LABELS), "protocol": "grpc" if is_grpc else ""}
+        metadata = {"lane": first_label(pod, LANE_LABELS), **of_port}
         yield Instance(
             f"{namespace}/{target.get('name', host)}",
             host,

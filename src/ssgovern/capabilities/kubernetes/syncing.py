@@ -98,7 +98,7 @@ class KubeSource:
         for namespace, lists in self._lists.items():
             found.add_namespace(namespace, *(each.current() for each in lists))
         self._mirror.unclear = found.unclear
-        self._problems.replace(found.unclear)
+        self._problems.replace(found.unclear | found.skipped)
         return [each for each in found.instances if wanted(each.service)]
 
 
@@ -175,8 +175,7 @@ class Export:
                 try:
                     await self._apply(plan.changes[name])
                 except KubeRefusedError as error:
-                    # A conflict means that our list is behind, so the next round does better.
-                    if must_read or error.status not in (404, 409):
+                    if must_read or not error.is_outdated:
                         plan.problems[f"/{name}"] = f"cannot export {name}: {error}"
 
             await for_each([name for name, changes in plan.changes.items() if changes], apply)

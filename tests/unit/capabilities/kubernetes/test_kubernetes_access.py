@@ -45,6 +45,15 @@ def test_a_bad_kubeconfig_is_explained(tmp_path: Path, text: str, message: str) 
     assert "hush" not in str(raised.value)
 
 
+def test_a_plug_in_is_found_beside_its_kubeconfig(tmp_path: Path) -> None:
+    """A relative command does not depend on the working directory."""
+    text = KUBECONFIG.replace("tokenFile: token", "exec: {command: ./login}")
+    (tmp_path / "config").write_text(text)
+    (tmp_path / "login").write_text("""#!/bin/sh\necho '{"status": {"token": "t"}}'\n""")
+    (tmp_path / "login").chmod(0o700)
+    assert asyncio.run(find_access(str(tmp_path / "config"), None).token()) == "t"
+
+
 def named(name: str) -> dict[str, object]:
     return {"metadata": {"name": name, "resourceVersion": "2", "labels": {"x": "a\u2028b"}}}
 

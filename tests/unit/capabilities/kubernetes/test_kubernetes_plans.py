@@ -57,6 +57,44 @@ def test_a_published_unready_pod_is_down() -> None:
     assert instance.status is Status.DOWN
 
 
+def imports_of(spec: KubeObject, chosen: str = "") -> Imports:
+    metadata = {"labels": {"ss-govern/import": "true"}, "annotations": {"ss-govern/port": chosen}}
+    ports = [it | {"port": it["targetPort"]} for it in spec.get("ports", ())]
+    slices = {"s": slice_of("192.0.2.1") | {"ports": ports}}
+    found = Imports()
+    services = {"orders": {"metadata": metadata, "spec": spec}}
+    found.add_namespace("shop", services, slices, {"p": {"metadata": {}}})
+    return found
+
+
+@pytest.mark.parametrize(
+    ("port", "metadata"),
+    [
+        ({"name": "grpc", "appProtocol": "kubernetes.io/h2c"}, {"protocol": "grpc"}),
+        ({"name": "api", "appProtocol": "GRPC"}, {"protocol": "grpc"}),
+        ({"name": "https-web"}, {"secure": "true"}),
+        ({"name": "https", "appProtocol": "http"}, {}),
+    ],
+)
+def test_a_port_gives_its_protocol(port: dict[str, str], metadata: dict[str, str]) -> None:
+    """Callers learn from the metadata whether an instance needs gRPC or HTTPS."""
+    (found,) = imports_of({"ports": [{"port": 80, "targetPort": 8080, **port}]}).instances
+    assert found.instance.metadata == metadata
+
+
+@pytest.mark.parametrize("chosen", ["b", "81", "82"])
+def test_a_port_is_chosen_by_name_number_or_target(chosen: str) -> None:
+    """A port's own number wins over another port's target."""
+    ports = [{"name": name, "port": n, "targetPort": n + 1} for name, n in (("a", 80), ("b", 81))]
+    assert [it.instance.port for it in imports_of({"ports": ports}, chosen).instances] == [82]
+
+
+def test_an_external_name_is_reported() -> None:
+    """The Service is named in a problem, and keeps no copies of its former pods."""
+    found = imports_of({"type": "ExternalName"})
+    assert (list(found.skipped), found.unclear, found.instances) == (["shop/orders"], {}, [])
+
+
 def test_the_import_keeps_marks_and_delays_no_removal() -> None:
     """A disabled copy is not rewritten, and many pods may go at once."""
     pods = [SideInstance("orders", Instance(f"p{n}", f"192.0.2.{n}", 80)) for n in range(9)]
