@@ -74,6 +74,8 @@ def test_the_plain_manifest_is_the_chart_s_output() -> None:
         ("sync.enabled=true,sync.tokenSecret=t", "set sync.name"),
         ("settings.processes=2", "must be a section"),
         ("settings.tls.client_auth=required", "probes have no certificate"),
+        ("settings.http.port=8080", "remove settings.http.port"),
+        ("settings.nacos.port=8848", "set protocols.nacos instead"),
         (f"fullnameOverride={'a' * 43}", "at most 42"),
     ],
 )
@@ -116,6 +118,27 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
 
     here.run("helm uninstall ss-govern")
     assert len(plane.items(f"{here.core}/persistentvolumeclaims")) == 6
+
+
+def test_an_upgrade_keeps_the_nodes_connected(plane: ControlPlane) -> None:
+    """TLS and the domain change only while no node is ready, and Helm prints the way there."""
+    here = plane.namespace("switch")
+    here.run(documented("helm install ss-govern deploy") + ",collector.enabled=false")
+    notes = here.run(f"{UPGRADE} --set tls.existingSecret=tls,external.domain=sg.example")
+    assert "No node is ready" in notes
+    here.run(notes.strip().splitlines()[-1] + " --wait=false")
+    here.roll_out(3)
+    assert "No node is ready" not in here.run(UPGRADE)
+    assert "keep external.domain" in here.attempt(f"{UPGRADE} --set external.domain=").stderr
+
+    plain = f"{UPGRADE} --set tls.existingSecret="
+    claims = uids(plane.items(f"{here.core}/persistentvolumeclaims"))
+    _, stop = here.attempt(plain).stderr.split("first stop all nodes: ")
+    here.run(f"{stop.strip()} --wait=false")
+    here.settle(lambda: not plane.items("/apis/apps/v1/namespaces/switch/statefulsets"))
+    here.run(plain)
+    here.roll_out(3)
+    assert uids(plane.items(f"{here.core}/persistentvolumeclaims")) == claims
 
 
 def test_everything_is_admitted(plane: ControlPlane) -> None:
@@ -184,9 +207,15 @@ def test_a_released_manifest_upgrades_in_place(plane: ControlPlane, release: str
     assert before < kept()
 
 
-def test_the_pods_run_with_tls_and_tokens(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_ipv6", [False, True])
+def test_the_pods_run_with_tls_and_tokens(tmp_path: Path, *, has_ipv6: bool) -> None:
     """Nodes, the collector and the gateway start from their rendered commands, and serve."""
-    found = manifests(render(*EVERYTHING).stdout)
+    more = (
+        f"ipv6={json.dumps(has_ipv6)},protocols.dns=53,settings.session.ttl_ms=null",
+        "protocols.seata=8091,settings.seata.allowed_networks=192.0.2.0/24",
+        "settings.seata.anonymous_roles=operator,settings.tls=null",
+    )
+    found = manifests(render(*EVERYTHING, *more).stdout)
     nodes = [f"ss-govern-{number}" for number in range(3)]
     collector, gateway = "ss-govern-collector-0", "ss-govern-gateway-a"
     command = [sys.executable, "-m", "ssgovern.cli.main"]
@@ -243,6 +272,10 @@ def test_the_pods_run_with_tls_and_tokens(tmp_path: Path) -> None:
             assert target == "https://shop.example/hello"
             answer = http.get(f"https{url}", extensions={"sni_hostname": "shop.example"})
             assert answer.text == "hello"
+        if has_ipv6:
+            for number, port in ((1, 7420), (1, 7421), (1, 8848), (4, 4317), (4, 4318), (5, 80)):
+                with hosts.on(number):
+                    socket.create_connection(("::1", port), 30).close()
         services = "ss-govern telemetry services"
         wait_until(lambda: "gateway" in admin(services), pods.logs, WAIT_S)
         assert [pods.stop(name) for name in (gateway, collector)] == [0, 0]

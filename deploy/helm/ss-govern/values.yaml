@@ -28,6 +28,9 @@ spread: required
 # with a ClusterRole.
 zoneLookup: false
 
+# true listens on IPv6 as well as IPv4. Required if a pod's first address is IPv6.
+ipv6: false
+
 # Kubernetes cannot change these after the installation.
 storage:
   size: 10Gi
@@ -40,6 +43,7 @@ protocols:
   consul: 0 # 8500
   zookeeper: 0 # 2181
   dns: 0 # 8600
+  seata: 0 # 8091; also set settings.seata.allowed_networks and anonymous_roles
 
 # Keys of the nodes' configuration by section, such as {session: {ttl_ms: 10000}}.
 settings: {}

@@ -10,6 +10,11 @@
 {{ $.Values.external.domain | default (printf "%s-%s.$(POD_NAMESPACE).svc" (include "ss-govern.name" $) (last .)) }}
 {{- end }}
 
+{{/* The address at which all programs listen. */}}
+{{- define "ss-govern.host" -}}
+{{ if .Values.ipv6 }}::{{ else }}0.0.0.0{{ end }}
+{{- end }}
+
 {{/* A pod's labels and annotations. Takes its name, its values, and further annotations. */}}
 {{- define "ss-govern.podMetadata" -}}
 {{- $own := index . 2 -}}
@@ -84,19 +89,21 @@ env:
   {{- end }}
 {{- end }}
 
-{{/* Settings as variables. JSON keeps large numbers from being written with an exponent. */}}
+{{/* Settings as variables, except null ones. JSON writes large numbers without an exponent. */}}
 {{- define "ss-govern.settings" -}}
 {{- range $section, $keys := . }}
-{{- if not (kindIs "map" $keys) }}
+{{- if not (or (kindIs "map" $keys) (kindIs "invalid" $keys)) }}
 {{- fail (printf "settings.%s must be a section with keys, such as {session: {ttl_ms: 10000}}" $section) }}
 {{- end }}
 {{- range $key, $value := $keys }}
+{{- if not (kindIs "invalid" $value) }}
 - name: {{ printf "SS_GOVERN_%s_%s" $section $key | upper | replace "-" "_" }}
   {{- if kindIs "slice" $value }}
   value: {{ join "," $value | quote }}
   {{- else }}
   value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
   {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

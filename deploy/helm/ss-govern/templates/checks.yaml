@@ -2,13 +2,37 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,40}[a-z0-9])?$" $name) }}
 {{- fail (printf "%s cannot name the pods: set fullnameOverride to at most 42 small letters, digits and hyphens" $name) }}
 {{- end }}
-{{- if eq (dig "tls" "client_auth" "" .Values.settings) "required" }}
+{{- if eq (dig "client_auth" "" (.Values.settings.tls | default dict)) "required" }}
 {{- fail "the kubelet's probes have no certificate: set settings.tls.client_auth to optional" }}
+{{- end }}
+{{- range $section, $keys := .Values.settings }}
+{{- if and (kindIs "map" $keys) $keys.port }}
+{{- if has $section (list "listen" "http") }}
+{{- fail (printf "remove settings.%s.port: the Services and probes use 7420 and 7421" $section) }}
+{{- else if hasKey $.Values.protocols $section }}
+{{- fail (printf "set protocols.%s instead of settings.%s.port, so that the Service has the port" $section $section) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* An upgrade that forgets its values must not cut the nodes off from each other. */}}
+{{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if dig "status" "readyReplicas" 0 $present }}
+{{- $node := first $present.spec.template.spec.containers }}
+{{- $hasTls := eq (dig "readinessProbe" "httpGet" "scheme" "" $node) "HTTPS" }}
+{{- if eq $hasTls (empty .Values.tls.existingSecret) }}
+{{- fail (printf "TLS is %s, and nodes cannot switch one at a time. Keep tls.existingSecret as it was, or first stop all nodes: kubectl -n %s delete statefulset %s --cascade=foreground" (ternary "on" "off" $hasTls) .Release.Namespace $name) }}
+{{- end }}
+{{- range $node.env }}
+{{- if and (eq .name "POD_DOMAIN") (ne .value (include "ss-govern.domain" (list $ "nodes"))) }}
+{{- fail (printf "the nodes reach each other in the domain %s: keep external.domain as it was" .value) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- /* A node that has left exits, and its pod is never ready again. */}}
 {{- if .Values.replicas }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- $running := dig "spec" "replicas" 0 $present | int }}
 {{- $members := list }}
 {{- range untilStep (int .Values.replicas) $running 1 }}
 {{- $pod := printf "%s-%d" $name . }}

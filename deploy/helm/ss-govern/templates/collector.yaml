@@ -35,7 +35,7 @@ spec:
         - name: collector
           args:
             - telemetry
-            - --host=0.0.0.0
+            - {{ printf "--host=%s" (include "ss-govern.host" .) | toYaml }}
             - --advertise=$(POD_NAME).{{ include "ss-govern.domain" (list . "collector") }}
             - --dir=/var/lib/ss-govern/telemetry
             - --token-file=/etc/ss-govern/token

@@ -55,7 +55,7 @@ spec:
         - name: gateway
           args:
             - gateway
-            - --host=0.0.0.0
+            - {{ printf "--host=%s" (include "ss-govern.host" .) | toYaml }}
             - --port=80
             - --zone=$(POD_ZONE)
             - --state-dir=/var/lib/ss-govern

@@ -82,7 +82,13 @@ spec:
       {{- if .Values.zoneLookup }}
       serviceAccountName: {{ $name }}
       {{- end }}
-      {{- include "ss-govern.pod" (list . .Values) | nindent 6 }}
+      {{- $own := deepCopy .Values }}
+      {{- $lowest := 1024 }}
+      {{- range $ports }}{{ $lowest = min $lowest (first .) }}{{ end }}
+      {{- if lt $lowest 1024 }}
+      {{- $_ := set $own "sysctls" (list (dict "name" "net.ipv4.ip_unprivileged_port_start" "value" (toString $lowest))) }}
+      {{- end }}
+      {{- include "ss-govern.pod" (list . $own) | nindent 6 }}
       {{- include "ss-govern.spread" $name | nindent 6 }}
       affinity:
         podAntiAffinity:
@@ -109,9 +115,13 @@ spec:
             # For `kubectl exec`, and for pods that join.
             - {name: SS_GOVERN_TOKEN_FILE, value: /etc/ss-govern/admin.token}
             {{- $settings := deepCopy .Values.settings }}
+            {{- $all := include "ss-govern.host" . }}
+            {{- if .Values.ipv6 }}
+            {{- $settings = merge (dict "listen" (dict "host" $all) "http" (dict "host" $all)) $settings }}
+            {{- end }}
             {{- range $protocol, $port := .Values.protocols }}
             {{- if $port }}
-            {{- $settings = merge (dict $protocol (dict "host" "0.0.0.0" "port" $port)) $settings }}
+            {{- $settings = merge (dict $protocol (dict "host" $all "port" $port)) $settings }}
             {{- end }}
             {{- end }}
             {{- with include "ss-govern.settings" $settings | trim }}{{ nindent 12 . }}{{ end }}
