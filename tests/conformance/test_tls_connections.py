@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -107,6 +108,41 @@ def test_an_echo_comes_back_whole_whatever_its_size(run: Run, papers: Papers) ->
         return outcomes
 
     assert run(body) == [True] * 7
+
+
+def test_a_record_is_delivered_whole_with_its_last_byte(run: Run, papers: Papers) -> None:
+    """Wherever a read ends, OpenSSL keeps no decrypted bytes back."""
+
+    async def body() -> None:
+        async with connected(papers) as (client, server):
+            texts = b"a" * 100, b"b" * 60
+            for cut in range(220):
+                records = b"".join(client.transport._encrypt(each) for each in texts)
+                received = map(server.transport.decrypt, (records[:cut], records[cut:]))
+                assert b"".join(received) == b"".join(texts)
+
+    run(body)
+
+
+def test_a_cancelled_dial_logs_nothing(run: Run, papers: Papers) -> None:
+    """At whichever step a dial is cancelled, the program's loop receives no stray error."""
+
+    async def body() -> list[object]:
+        errors: list[object] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: errors.append(error))
+        async with listening(papers) as site:
+            for steps in range(1, 8):
+                dial = asyncio.create_task(dial_tls(Recorder, HOST, site.port, papers.dialler()))
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+                dial.cancel()
+                with suppress(asyncio.CancelledError):
+                    (await dial).transport.abort()
+                await asyncio.sleep(0.01)
+        gc.collect()
+        return errors
+
+    assert run(body) == []
 
 
 def test_close_flushes_pending_writes(run: Run, papers: Papers) -> None:

@@ -79,6 +79,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         "_incoming",
         "_is_dialler",
         "_is_paused",
+        "_is_within_record",
         "_loop",
         "_make",
         "_may_begin",
@@ -137,6 +138,8 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._has_received = False
         self._is_paused = False
         """Whether the application has paused reading."""
+        self._is_within_record = True
+        """Whether OpenSSL may hold the start of a record."""
 
     def __repr__(self) -> str:
         return f"<TlsStream {self.peer} {self._stage.name.lower()}>"
@@ -270,11 +273,14 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         try:
             # OpenSSL takes one record for each read. Reading until it raises costs three times
             # as much for a single small record.
-            while self._incoming.pending and not self._at_eof and self._cause is None:
-                pieces.append(self._ssl.read(_RECORD_BYTES))
-                self._at_eof = not pieces[-1]
+            while (size := self._incoming.pending) and not self._at_eof and self._cause is None:
+                # Python allocates the whole size first, and a record never grows by decryption.
+                if self._is_within_record or size > _RECORD_BYTES:
+                    size = _RECORD_BYTES
+                pieces.append(self._ssl.read(size))
+                self._at_eof, self._is_within_record = not pieces[-1], False
         except ssl.SSLWantReadError:
-            pass
+            self._is_within_record = True
         except ssl.SSLError as error:
             self._cause = TlsError(self._explain(error))
         if self._outgoing.pending:
@@ -499,10 +505,12 @@ async def dial_tls(make: Callable[[], P], host: str, port: int, dialler: TlsDial
         raise
     except ValueError:
         raise TlsError(f"{trust.name!r} cannot be the name of a certificate") from None
-    await connect(lambda: stream, host, port)
     try:
+        await connect(lambda: stream, host, port)
         await opened
     except BaseException:
+        # Otherwise asyncio would log the end of the handshake as an error that no task retrieved.
+        opened.cancel()
         stream.abort()
         raise
     return made[0]

@@ -27,7 +27,7 @@ from typing import Protocol
 from ssgovern import limits
 from ssgovern.compiled import twin
 from ssgovern.transport.tls import TlsStream
-from ssgovern.wire.frames import MessageType
+from ssgovern.wire.frames import HEARTBEAT_PUSH, MessageType
 
 _EVENTS_MAX = 1024
 """The maximum number of ready sockets that one `epoll` call returns."""
@@ -52,6 +52,8 @@ def is_idle_read(received: bytes) -> bool:
     more data. The frames are not validated, because a wrong result only delays the next read from
     that client.
     """
+    if received == HEARTBEAT_PUSH:
+        return True
     if len(received) >= _READ_BYTES:
         return False
     at = 0
