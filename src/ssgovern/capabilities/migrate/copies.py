@@ -34,7 +34,7 @@ _NO_PORT = 1
 _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
-_UNKNOWN_ORIGIN = "?"
+UNKNOWN_ORIGIN = "?"
 """Stands in for the origin if an operator has removed a copy's `MARKS`.
 
 Such an instance is still recognised as a copy by the form of its id.
@@ -70,7 +70,7 @@ class SideInstance:
     def origin(self) -> str:
         """The registry from which this instance was copied; empty if the instance is not a copy."""
         origin = self.instance.metadata.get(ORIGIN, "")
-        return origin or (_UNKNOWN_ORIGIN if _COPY_ID.fullmatch(self.instance.id) else "")
+        return origin or (UNKNOWN_ORIGIN if _COPY_ID.fullmatch(self.instance.id) else "")
 
     @property
     def digest(self) -> str:
@@ -114,7 +114,7 @@ def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:
     id, and is returned with the origin key restored.
     """
     instance = listed.instance
-    if listed.origin == _UNKNOWN_ORIGIN and instance.id == _copy_id(listed.key, origin):
+    if listed.origin == UNKNOWN_ORIGIN and instance.id == _copy_id(listed.key, origin):
         marks = {ORIGIN: origin, DIGEST: ""}
         return replace(listed, instance=replace(instance, metadata={**instance.metadata, **marks}))
     return listed if listed.origin == origin else None

@@ -56,6 +56,8 @@ class TargetTraits(NamedTuple):
     """Whether registering an instance replaces any other of its service at that address."""
     needs_port: bool = False
     """Whether instances without a port get no copy."""
+    ids_move: bool = True
+    """Whether an instance with the id of a missing original is that original, which has moved."""
 
 
 class _Written(NamedTuple):
@@ -190,7 +192,7 @@ class Mirror:
         removals: list[CopyChange] = []
         for key in orphans:
             copy = self.copies[key]
-            has_moved = (copy.service, copy.original_id) in moved
+            has_moved = self._traits.ids_move and (copy.service, copy.original_id) in moved
             if has_moved or now_s >= held.get(key, -math.inf):
                 removals.append(RemoveCopy(copy, has_moved))
         self.held = len(orphans) - len(removals)

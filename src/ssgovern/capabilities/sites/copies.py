@@ -9,7 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from ssgovern.capabilities.migrate.copies import DIGEST, MARKS, SideInstance
+from ssgovern.capabilities.migrate.copies import (
+    DIGEST,
+    MARKS,
+    UNKNOWN_ORIGIN,
+    SideInstance,
+    own_copy,
+)
 from ssgovern.model import DEFAULT_GROUP, Status
 
 SITE = "site"
@@ -24,8 +30,13 @@ def origin_of(site: str) -> str:
 
 
 def site_of(listed: SideInstance) -> str:
-    """Return the site from which an instance was copied; empty if it belongs to this site."""
+    """Return the site from which an instance was copied; empty if it belongs to this site.
+
+    A copy whose marks an operator has removed has the site `UNKNOWN_ORIGIN`.
+    """
     origin = listed.origin
+    if origin == UNKNOWN_ORIGIN:
+        return origin
     return origin.removeprefix(_ORIGIN_PREFIX) if origin.startswith(_ORIGIN_PREFIX) else ""
 
 
@@ -65,8 +76,8 @@ def for_mirror(listed: Iterable[SideInstance], site: str, probe_ms: int) -> list
     for each in listed:
         if not site_of(each):
             found.append(_as_original(each))
-        elif site_of(each) == site:
-            old = each.instance
+        elif copy := own_copy(each, origin_of(site)):
+            old = copy.instance
             is_probed_right = sum(check.interval_ms for check in old.checks) == probe_ms
             metadata = old.metadata if is_probed_right else {**old.metadata, DIGEST: ""}
             new = replace(old, enabled=True, healthy=True, metadata=metadata)

@@ -15,6 +15,7 @@ from ssgovern.cli.options import Target
 from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.client.registering.registration import checked
 from ssgovern.client.values import ServiceSummary
+from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import ServiceKey, Status, valid_key
 from ssgovern.model.health import HealthCheck
 from ssgovern.wire.codec import instance_from_wire, key_to_wire
@@ -94,7 +95,15 @@ class OtherSite:
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances that the site exports."""
-        if (listed := await self._reader.read(wanted)) != self._listed:
+        try:
+            listed = await self._reader.read(wanted)
+        except UnauthenticatedError as error:
+            # The node's message recommends --token, which is this site's token.
+            raise UnauthenticatedError(
+                f"the token for {self.title} is missing, wrong, expired or revoked; restart the"
+                f" link with a valid one in --site-token-file {self.title}=PATH"
+            ) from error
+        if listed != self._listed:
             self._listed, self._exported = listed, copies.exported(listed, self.title)
             self.addresses = {each.key for each in self._exported if each.instance.available}
         return self._exported
@@ -104,7 +113,8 @@ class ThisSite(OurSide):
     """The target of a bridge: holds the copies of one other site, in all groups."""
 
     title = THIS_SITE
-    traits = TargetTraits(needs_port=True)
+    # Sites that are deployed alike use the same ids, such as `orders-0`, for different instances.
+    traits = TargetTraits(needs_port=True, ids_move=False)
 
     def __init__(
         self, client: ClusterClient, target: Target, site: str, *, ttl_s: float, probe_s: float

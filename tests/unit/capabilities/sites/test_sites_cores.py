@@ -13,7 +13,7 @@ from ssgovern.capabilities.migrate.sides.side import NameFilter
 from ssgovern.capabilities.sites import copies
 from ssgovern.capabilities.sites.failover import Failover
 from ssgovern.capabilities.sites.items import merged_mapping
-from ssgovern.capabilities.sites.sides import selects
+from ssgovern.capabilities.sites.sides import ThisSite, selects
 from ssgovern.capabilities.sites.status import LinkedSite, LinkReport
 from ssgovern.model import Instance, Status
 from ssgovern.model.health import HealthCheck
@@ -155,3 +155,22 @@ def test_mappings_merge_and_then_rest() -> None:
     assert merged_mapping(b"a", b"b, a") == b"a,b"
     assert merged_mapping(b"b, a", b"a,b") == b"b, a"
     assert merged_mapping(b"", b"a") == b"a"
+
+
+def test_a_copy_without_its_marks_is_repaired_and_never_exported() -> None:
+    """Replacing a copy's metadata does not make it an instance of this site (nacos-sync 249)."""
+    bare = copy("east", metadata={})
+    assert copies.exported([bare], "west") == []
+    [change] = planned([own("east")], [bare])
+    assert isinstance(change, PutCopy)
+    assert change.copy.instance.id == bare.instance.id
+
+
+def test_a_copy_is_held_although_a_local_instance_has_its_id() -> None:
+    """Both sites call their instance `pay-0`, and the east comes back empty."""
+    west, east = (SideInstance("pay", Instance("pay-0", host, 80)) for host in ("west", "east"))
+    here = [west, copy_of(east, "site/east")]
+    mirror = Mirror("site/east", ThisSite.traits, 90)
+    mirror.plan(None, here, 0)
+    assert mirror.plan([], here, 1) == []
+    assert len(mirror.plan([], here, 91)) == 1

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any, cast
 
+import pytest
+
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.configuration import ItemCopier
 from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
@@ -14,7 +16,8 @@ from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import Mirror, TargetTraits
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import NameFilter
-from ssgovern.errors import PermissionDeniedError
+from ssgovern.capabilities.sites.sides import OtherSite
+from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import Instance
 
 
@@ -79,3 +82,14 @@ def test_a_link_does_not_restore_a_copy_that_a_second_link_has_removed() -> None
     bridge = Bridge([direction], NameFilter(), BridgeProgress(as_json=False, with_time=False))
     asyncio.run(bridge.step())
     assert (west.listed, bridge.is_in_step) == ([], True)
+
+
+def test_a_rejected_token_names_the_option_for_that_site() -> None:
+    """The node's own advice, --token, would replace the token of the wrong site."""
+
+    async def reject(wanted: NameFilter) -> None:
+        raise UnauthenticatedError("pass --token")
+
+    east = OtherSite("east", cast("Any", SimpleNamespace(read=reject)))
+    with pytest.raises(UnauthenticatedError, match="--site-token-file east=PATH"):
+        asyncio.run(east.read(NameFilter()))
