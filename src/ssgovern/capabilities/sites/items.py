@@ -6,6 +6,7 @@ label is never exported. So neither a copy nor a local edit of it travels on, or
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
@@ -15,13 +16,29 @@ from ssgovern.capabilities.migrate.configuration import ItemCopier
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.sites.copies import origin_of
 from ssgovern.capabilities.sites.sides import THIS_SITE, selects
+from ssgovern.capabilities.sites.status import first_names
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 
 HOME = "ssg-home"
 _MAPPINGS = "mapping"
 """The group in which Dubbo lists the applications of each interface. Every site writes there."""
+_LOCK_INDEX = "consul.lock-index"
+"""The label of a key that a Consul client has locked at least once."""
+_REVIEW_STEPS = 10
+"""Every so many steps, denied items are requested again and the selection is reviewed."""
+
+
+def _is_exported(item: ConfigItem) -> bool:
+    """Whether an item is a site's own configuration: no copy, trial, lock or rule of a rollout."""
+    document = DocumentName.from_item(item.name)
+    if document and (document.kind, document.part) == ("route", "rollout"):
+        # A copy would outlive the rollout, and keep this site's calls on one version.
+        return False
+    labels = item.version.labels
+    return HOME not in labels and _LOCK_INDEX not in labels and not item.version.audience
 
 
 def merged_mapping(ours: bytes, theirs: bytes) -> bytes:
@@ -51,18 +68,25 @@ class SiteItems:
         self._read: dict[tuple[str, str], tuple[tuple[int, int], OldItem]] = {}
         """Each item as it was last read, with the number and time of that version."""
         self._merged: dict[str, OldItem] = {}
+        self._denied: set[tuple[str, str]] = set()
+        self._steps = 0
         self.step = ItemCopier(self, ours, origin_of(site), wanted, progress, title=THIS_SITE).step
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Return the items to copy. Mappings are merged here instead of being returned."""
-        listed: dict[tuple[str, str], ConfigItem] = {}
-        for group in [self._group] if self._group else await self._theirs.groups():
-            for each in await self._theirs.items(group=group):
-                is_at_home = HOME not in each.version.labels and not each.version.audience
-                if is_at_home and selects(wanted, group, each.name):
-                    listed[group, each.name] = each
+        selected = await self._select(self._theirs, wanted)
+        listed = {key: each for key, each in selected.items() if _is_exported(each)}
+        is_review = self._steps % _REVIEW_STEPS == 0
+        self._steps += 1
+        if is_review:
+            self._report_unmatched(wanted, selected)
+            await self._report_orphans(wanted, selected)
+        for key in self._denied - listed.keys():
+            self._forget_denial(key)
 
         async def read_one(key: tuple[str, str]) -> None:
+            if key in self._denied and not is_review:
+                return
             stamp = listed[key].version.version, listed[key].version.published_at_ms
             if key not in self._read or self._read[key][0] != stamp:
                 await self._fetch(*key, stamp)
@@ -73,6 +97,49 @@ class SiteItems:
         await for_each([each for each in found if each.group == _MAPPINGS], self._merge)
         return [each for each in found if each.group != _MAPPINGS]
 
+    async def _select(
+        self, site: Configuration, wanted: NameFilter
+    ) -> dict[tuple[str, str], ConfigItem]:
+        return {
+            (group, each.name): each
+            for group in ([self._group] if self._group else await site.groups())
+            for each in await site.items(group=group)
+            if selects(wanted, group, each.name)
+        }
+
+    def _report_unmatched(self, wanted: NameFilter, theirs: Collection[tuple[str, str]]) -> None:
+        # A listing omits the items that the token may not read, so a missing right is no error.
+        for pattern in wanted.patterns:
+            if any(selects(NameFilter((pattern,)), *key) for key in theirs):
+                self._progress.solved(("unmatched", "pattern", pattern))
+            else:
+                self._progress.problem(
+                    ("unmatched", "pattern", pattern),
+                    f"--config {pattern!r} matches no item in {self._site}; if there is one,"
+                    f" the token for {self._site} needs config-read on it",
+                )
+
+    async def _report_orphans(
+        self, wanted: NameFilter, theirs: Collection[tuple[str, str]]
+    ) -> None:
+        names = first_names(
+            "/".join(key)
+            for key, each in (await self._select(self._ours, wanted)).items()
+            if each.version.labels.get(HOME) == self._site and key not in theirs
+        )
+        if names:
+            self._progress.problem(
+                "orphans",
+                f"{self._site} no longer lists items whose copies still apply here; delete them,"
+                f" or remove their label {HOME}: {names}",
+            )
+        else:
+            self._progress.solved("orphans")
+
+    def _forget_denial(self, key: tuple[str, str]) -> None:
+        self._denied.discard(key)
+        self._progress.solved(("read", *key))
+
     async def _fetch(self, group: str, name: str, stamp: tuple[int, int]) -> None:
         try:
             found = await self._theirs.get(name, stamp[0], group=group)
@@ -82,8 +149,9 @@ class SiteItems:
         except PermissionDeniedError as error:
             text = f"cannot read config {group}/{name} in {self._site}: {error}"
             self._progress.problem(("read", group, name), text)
+            self._denied.add((group, name))
             return
-        self._progress.solved(("read", group, name))
+        self._forget_denial((group, name))
         assert found.content is not None, "an unmasked read has the content"
         labels = {**found.labels, HOME: self._site}
         item = OldItem(group, name, found.content, found.type, labels, found.secret)

@@ -6,7 +6,7 @@ Invariant: failover, renewals and reports run in tasks that never wait for anoth
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -38,7 +38,7 @@ _ITEM_INTERVALS = 3
 _REPORT_INTERVALS = 5
 _FORGET_MS = 3_600_000
 """A working link removes the report of a link that has been silent for this long."""
-_NAMES_MAX, _PROBLEMS_MAX, _PROBLEM_CHARS_MAX = 10, 5, 400
+_PROBLEMS_MAX, _PROBLEM_CHARS_MAX = 5, 400
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ class SiteLink:
         own = (each for each in self.target.listed if not copies.site_of(each))
         equal = [it for it in own if it.instance.available and it.key in self._source.addresses]
         if equal:
-            names = _first(f"{each.service} {each.instance.address}" for each in equal)
+            names = status.first_names(f"{each.service} {each.instance.address}" for each in equal)
             text = f"both sites have {names}, so no copy is made; addresses must be unique"
             self.progress.problem("equal", text)
         else:
@@ -167,7 +167,7 @@ class SiteLink:
             in_step_ms=min(self._in_step_ms.values()),
             copies=len(held),
             unreachable=sum(not each.instance.healthy for each in held),
-            serving=_first(each.service for each in held if each.instance.enabled),
+            serving=status.first_names(each.service for each in held if each.instance.enabled),
             problems="\n".join(each[:_PROBLEM_CHARS_MAX] for each in problems),
         )
         # Without a lease or a session, the report stays healthy after the link has ended.
@@ -230,9 +230,3 @@ class Switchboard:
 async def remove_report(registry: Registry, site: str, link: str) -> None:
     """Remove the report of one link."""
     await registry.deregister(status.service_of(site), link, group=status.GROUP, any_owner=True)
-
-
-def _first(names: Iterable[str]) -> str:
-    unique = sorted(set(names))
-    more = f" (+{len(unique) - _NAMES_MAX})" if len(unique) > _NAMES_MAX else ""
-    return ", ".join(unique[:_NAMES_MAX]) + more

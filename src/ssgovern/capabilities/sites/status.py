@@ -16,6 +16,7 @@ from ssgovern.model import Instance
 GROUP = "ssg-sites"
 STALE_MS = 60_000
 _PREFIX = "site-"
+_NAMES_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +77,13 @@ class LinkedSite(NamedTuple):
             return min(ages)
         # A link that keeps restarting under new names must not keep the age low.
         return max(each.age_ms(now_ms) for each in self.links)
+
+
+def first_names(names: Iterable[str]) -> str:
+    """List the first few names for a report, and count the rest."""
+    unique = sorted(set(names))
+    more = f" (+{len(unique) - _NAMES_MAX})" if len(unique) > _NAMES_MAX else ""
+    return ", ".join(unique[:_NAMES_MAX]) + more
 
 
 def service_of(site: str) -> str:
