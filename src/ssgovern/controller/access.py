@@ -270,7 +270,8 @@ def decide_access(state: AccessState, command: AccessCommand, now_ms: int) -> Ac
         if not state and not _has_admin(state.changed(decision.change)):
             raise InvalidArgumentError(
                 "access control is not set up: run `ss-govern access init` to create an admin "
-                "token; after that, every program and command needs a token",
+                "token; after that, every program and command needs a token. If you have only a "
+                "cluster's initial token, first run `ss-govern access tokens create --role admin`",
                 field="roles",
                 needed=ADMIN,
             )
