@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import sys
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -51,6 +52,7 @@ class Stage:
         self.ports = {number: {each: free_port() for each in PORTS} for number in (1, 2, 3)}
         for number, node in self.cluster.nodes.items():
             node.arguments += tuple(f"--{n}-port={port}" for n, port in self.ports[number].items())
+            node.launcher = (sys.executable, str(Path(__file__).with_name("short_histories.py")))
         self.env = {
             **os.environ,
             "SS_GOVERN_SERVER": ",".join(self.cluster.addresses),

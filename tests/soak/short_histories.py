@@ -1,0 +1,36 @@
+"""Launches a node whose histories and caches are full within minutes, so that growth is a leak.
+
+No setting shortens them, and at their real sizes the soak's load would fill some for days.
+"""
+
+import runpy
+import sys
+
+from ssgovern import limits
+from ssgovern.capabilities.consul import limits as consul_limits
+from ssgovern.capabilities.transactions import limits as transaction_limits
+
+SHORTENED = {
+    limits: {
+        "APPLIED_CHANGES_MAX": 256,
+        "APPLIED_SERVICES_MAX": 256,
+        "AUDIT_ENTRIES_KEPT": 500,
+        "CLUSTER_EVENTS_MAX": 200,
+        "EPOCH_STARTS_KEPT": 4,
+        "EVENTS_MAX": 2_000,
+        "HISTORY_CHANGES_PER_SHARD": 8,
+        "METADATA_LOG_ENTRIES_KEPT": 50,
+        "METADATA_LOG_ENTRIES_MAX": 200,
+    },
+    consul_limits: {"CONSUL_ENTRIES_CACHED": 64, "CONSUL_REMOVED_KEPT": 256},
+    transaction_limits: {"ID_KEPT_MS": 300_000},
+}
+
+if __name__ == "__main__":
+    for module, values in SHORTENED.items():
+        for name, value in values.items():
+            assert value < getattr(module, name), name
+            setattr(module, name, value)
+    # A launcher receives the whole command: `python -m MODULE ARGUMENTS`.
+    del sys.argv[:3]
+    runpy.run_module(sys.argv[0], run_name="__main__")
