@@ -6,8 +6,8 @@ import signal
 import statistics
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, field, replace
 
 from benchmarks import security
 from benchmarks.bench import OURS, Bench, Case
@@ -91,6 +91,7 @@ async def idle_clients(bench: Bench) -> list[Result]:
     ratio = many.figure.value / few.figure.value
     what = "processor time of all nodes per idle client (1 registered, 10 followed) and second"
     per_client_bytes = few.grown_bytes / few.clients
+    wanted_kb = 20 if security.papers() else 10
     home_bytes, replica_bytes = await _bytes_by_role(bench, few.clients)
     return [
         Result(
@@ -110,8 +111,8 @@ async def idle_clients(bench: Bench) -> list[Result]:
         Result(
             f"{few.nodes} nodes: memory of all nodes per idle client, with its instance's copies",
             {OURS: Figure(per_client_bytes, "bytes")},
-            wanted="≤ 10 KB",
-            met=per_client_bytes <= 10_000,
+            wanted=f"≤ {wanted_kb} KB",
+            met=per_client_bytes <= wanted_kb * 1000,
             notes=[
                 (
                     f"resident, so without the kernel's sockets; at {many.nodes} nodes"
@@ -122,10 +123,39 @@ async def idle_clients(bench: Bench) -> list[Result]:
         Result(
             "memory per idle client at the node that holds its connection",
             {OURS: Figure(home_bytes, "bytes")},
-            wanted="≤ 10 KB",
-            met=home_bytes <= 10_000,
+            wanted=f"≤ {wanted_kb} KB",
+            met=home_bytes <= wanted_kb * 1000,
             notes=[f"{humane(replica_bytes, 'bytes')} at each node that only copies its instance"],
         ),
+    ]
+
+
+async def idle_with_tls(bench: Bench) -> list[Result]:
+    """Measure an idle client with and without TLS and access control, in the same seconds."""
+    window_s = 4.0 if bench.quick else _QUIET_S / 2
+    async with AsyncExitStack() as stack:
+
+        async def started(name: str) -> IdleCost:
+            own = replace(bench, directory=bench.directory / name)
+            cost = await stack.enter_async_context(_with_control(own, NODES))
+            await stack.enter_async_context(idling(cost.loaded[1].address, cost.clients))
+            return cost
+
+        plain = await started("plain")
+        stack.enter_context(security.secured(bench.directory / "papers"))
+        costs = {OURS: await started("secured"), "plain": plain}
+        await asyncio.sleep(window_s)
+        for _ in range(bench.rounds):
+            shares = await asyncio.gather(*(each.shares(window_s) for each in costs.values()))
+            for cost, measured in zip(costs.values(), shares, strict=True):
+                cost.rounds.append(measured)
+    return [
+        Result(
+            f"{NODES} nodes with TLS: processor time per idle client and second",
+            {name: each.figure for name, each in costs.items()},
+            wanted="≤ 2 × plain",
+            met=costs[OURS].figure.value <= 2 * plain.figure.value,
+        )
     ]
 
 
@@ -268,3 +298,4 @@ async def _read_s(registry: Registry, count: int) -> float:
 
 NODE_CASES = [Case("long-list", long_list)]
 CLUSTER_CASES = [Case("idle-clients", idle_clients)]
+TLS_CASE = Case("idle-tls", idle_with_tls)

@@ -115,6 +115,16 @@ async def _load(gateway: _Gateway, seconds: float) -> tuple[float, float]:
     return float(found[2]), (sum(map(scheduled_s, gateway.pids)) - before_s) / answered
 
 
+async def _until_idle(pids: Sequence[int]) -> None:
+    """Wait until the core is free: a JVM goes on compiling after its turn."""
+    async with asyncio.timeout(120):
+        while True:
+            before_s = sum(map(scheduled_s, pids))
+            await asyncio.sleep(0.5)
+            if sum(map(scheduled_s, pids)) - before_s < 0.05:
+                return
+
+
 def _median(values: Sequence[float], unit: Unit = "s") -> Figure:
     return Figure(statistics.median(values), unit, min(values), max(values))
 
@@ -143,6 +153,7 @@ async def throughput(bench: Bench) -> list[Result]:
             await _load(each, _JVM_WARM_UP_S if is_slow else bench.timing.warm_up_s)
         runs: dict[str, list[tuple[float, float]]] = {name: [] for name in gateways}
         for name in [*gateways] * bench.rounds:
+            await _until_idle([pid for each in gateways.values() for pid in each.pids])
             runs[name].append(await _load(gateways[name], min(bench.timing.measure_s, 4.0)))
     rates = {name: _median([rate for rate, _ in each], "/s") for name, each in runs.items()}
     costs = {name: _median([cost for _, cost in each]) for name, each in runs.items()}

@@ -40,7 +40,8 @@ from ssgovern.wire.pb import applied_pb2, native_pb2, raw_pb2
 FOLLOWED = 10
 _CLIENTS_PER_SERVICE = 5
 _STARTING_AT_ONCE = 32
-_START_S_MAX = 120.0
+_START_S_MAX = 600.0
+"""With 16 nodes, the clients need about 15,000 TLS handshakes."""
 _HEARTBEATS = {
     only_follows: encode_frame(
         Kind.REQUEST,

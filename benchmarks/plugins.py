@@ -88,7 +88,10 @@ NODE = Section(
 )
 CLUSTER = Section(
     "a cluster",
-    _secured(*cluster_cases.CASES, *cluster_growth.CASES, *client_cases.CLUSTER_CASES),
+    [
+        *_secured(*cluster_cases.CASES, *cluster_growth.CASES, *client_cases.CLUSTER_CASES),
+        client_cases.TLS_CASE,
+    ],
     [OurCluster(), Etcd(NODES), ZooKeeper(NODES)],
 )
 VALUE: bytes = sample_instance("10.1.2.3-00000001").SerializeToString()

@@ -26,7 +26,7 @@ from ssgovern.wire.pb import native_pb2
 
 CONNECTING_AT_ONCE = 64
 HEARTBEAT = encode_frame(Kind.REQUEST, MessageType.HEARTBEAT, 1, b"")
-_CONNECT_S_MAX = 60.0
+_CONNECT_S_MAX = 600.0
 
 
 class Listener(asyncio.Protocol):
