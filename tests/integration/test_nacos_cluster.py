@@ -54,7 +54,10 @@ async def _survive(cluster: Cluster, ports: dict[int, int]) -> None:
                 ),
             )
             async with connected(ports[2], PYTHON) as client:
-                assert (await client.ok("ConfigQueryRequest", **item))["content"] == "1"
+                # A replica learns of the dead primary's last commit only from its successor.
+                async with asyncio.timeout(60):
+                    while (await client.ask("ConfigQueryRequest", **item)).get("content") != "1":
+                        await asyncio.sleep(0.05)
                 for service in services:
                     assert [each["healthy"] for each in await hosts(http, service)] == [True]
                     await client.register(service, 1001)
