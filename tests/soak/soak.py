@@ -9,7 +9,6 @@ import time
 from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
-from statistics import median_high
 
 import httpx
 import pytest
@@ -83,19 +82,15 @@ class Soak:
             await asyncio.sleep(5)
 
     def still_growing(self) -> list[str]:
-        """Print the level in each third of the run; return what rose by 2 % in the last."""
+        """Print the peak of each third of the run; return what rose by 2 % in the last."""
         size, growing = len(self.samples) // 3, []
         thirds = [self.samples[n * size : (n + 1) * size] for n in range(3)]
         for name, (index, kind) in itertools.product(self.samples[0], enumerate(Usage._fields)):
-            values = [[each[name][index] for each in third] for third in thirds]
-            peaks = [max(each) for each in values]
-            # A sample may catch the memory of one query, which is megabytes in the collector.
-            levels = [median_high(each) for each in values] if kind == "memory_bytes" else peaks
+            peaks = [max(each[name][index] for each in third) for third in thirds]
             if peaks[0]:
-                shown = (f"{each:13,}" for each in levels)
-                print(f"{name:10} {kind:13}", *shown, f"peaks {peaks}" * (levels != peaks))
-            bound = max(levels[1], TELEMETRY_BYTES * (name == "telemetry"))
-            if levels[2] > 1.02 * bound + SLACK[index]:
+                print(f"{name:10} {kind:13}", *(f"{each:13,}" for each in peaks))
+            bound = max(peaks[1], TELEMETRY_BYTES * (name == "telemetry"))
+            if peaks[2] > 1.02 * bound + SLACK[index]:
                 growing.append(f"{name}: {kind}")
         return growing
 
