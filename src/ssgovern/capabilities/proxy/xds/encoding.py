@@ -59,22 +59,25 @@ class TableEncoder:
 
     def encode(self, table: Json) -> bytes:
         """Encode a table, which must not be changed afterwards. Raises as `encode_message`."""
-        hosts = [self._encode_host(each) for each in table.get("virtual_hosts", ())]
+        # An entry without hosts has its routes in every host.
+        known = {text: one for each in self._hosts.values() for text, one in each.routes.items()}
+        hosts = [self._encode_host(each, known) for each in table.get("virtual_hosts", ())]
         self._hosts = {each.fields["name"]: each for each in hosts}
         # Concatenated messages merge, and repeated fields are appended.
         rest = encode_message(ResourceKind.ROUTES, {**table, "virtual_hosts": []})
         return b"".join([rest, *(each.value for each in hosts)])
 
-    def _encode_host(self, host: Json) -> _EncodedHost:
-        before = self._hosts.get(host["name"]) or _EncodedHost({}, b"", {})
-        if before.fields == host:
+    def _encode_host(self, host: Json, known: dict[str, bytes]) -> _EncodedHost:
+        before = self._hosts.get(host["name"])
+        if before is not None and before.fields == host:
             return before
         table = message_class(ResourceKind.ROUTES)()
         message, routes = table.virtual_hosts.add(), {}
         message.MergeFromString(encode_message(_HOST, {**host, "routes": []}))
         for route in host.get("routes", ()):
-            text = json.dumps(route)
-            routes[text] = before.routes.get(text) or encode_message(_HOST, {"routes": [route]})
+            if (text := json.dumps(route)) not in known:
+                known[text] = encode_message(_HOST, {"routes": [route]})
+            routes[text] = known[text]
             message.MergeFromString(routes[text])
         return _EncodedHost(host, table.SerializeToString(deterministic=True), routes)
 
