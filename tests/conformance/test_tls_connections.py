@@ -138,7 +138,6 @@ def test_a_cancelled_dial_logs_nothing(run: Run, papers: Papers) -> None:
                 dial.cancel()
                 with suppress(asyncio.CancelledError):
                     (await dial).transport.abort()
-                await asyncio.sleep(0.01)
         gc.collect()
         return errors
 
