@@ -146,7 +146,8 @@ class Gateway:
         seen = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
         more = {"path": request.raw_path, "size": len(await request.content.read())}
         own = {"x-powered-by": "test", "vary": "Cookie", "access-control-allow-credentials": "true"}
-        return web.json_response(seen | more, headers=own)
+        own["access-control-allow-origin"] = "*"
+        return web.json_response(seen | more, headers=own, status=206 if "range" in seen else 200)
 
 
 @contextmanager

@@ -206,6 +206,25 @@ def test_cors_varies_by_origin_and_alone_decides_on_credentials(gateway: Gateway
         assert reply.headers["access-control-allow-credentials"] is None
 
 
+def test_cors_alone_decides_on_origins(gateway: Gateway) -> None:
+    """A service that allows every origin does so only behind an entry without `cors`."""
+    gateway.load(f"""{HEAD}
+- {{match: {{path: /a}}, forward: orders, cors: {{origins: "https://a.test"}}}}
+- {{forward: orders}}""")
+    allowed = [
+        gateway.call(path, {"origin": f"https://{host}"}).headers["access-control-allow-origin"]
+        for path, host in (("/a", "a.test"), ("/a", "b.test"), ("/b", "b.test"))
+    ]
+    assert allowed == ["https://a.test", None, "*"]
+
+
+def test_a_range_is_not_compressed(gateway: Gateway) -> None:
+    """Its offsets count the service's bytes (traefik 6449)."""
+    gateway.load(f"{HEAD}- {{forward: orders, compress: true}}")
+    reply = gateway.call("/", {"accept-encoding": "gzip", "range": "bytes=0-"})
+    assert (reply.status, reply.headers["content-encoding"]) == (206, None)
+
+
 def test_streams_pass_at_once_and_outlive_a_change_of_entries(gateway: Gateway) -> None:
     """Compression leaves event streams alone, and no route has a time-out of its own."""
     text = f"{HEAD}- {{forward: orders, compress: true}}"

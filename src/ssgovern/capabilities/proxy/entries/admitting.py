@@ -25,7 +25,7 @@ from ssgovern.capabilities.rules.language.entries import captures_of
 from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
-HEADERS, CORS, GZIP = "ssg-headers", "ssg-cors", "ssg-gzip"
+HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
 """The names of the filters."""
 _FILTER_CONFIG = "type.googleapis.com/envoy.config.route.v3.FilterConfig"
 ENABLED: Resource = {"@type": _FILTER_CONFIG, "config": {}}
@@ -106,6 +106,7 @@ def filter_settings(entry: model.EntryRule, credentials: Credentials) -> Resourc
         found[ADDRESSES] = _addresses(entry)
     if entry.cors:
         found[CORS] = cors_settings(entry.cors)
+        found[ORIGIN] = ENABLED
     if entry.compress:
         found[GZIP] = ENABLED
     if changes := _response_changes(entry):

@@ -130,10 +130,20 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
 
     # Envoy's list of types to compress leaves out event streams, which must not be buffered.
     gzip = {"name": "gzip", "typed_config": extension("compression.gzip.compressor.v3.Gzip")}
+    # The offsets of a range count uncompressed bytes.
+    whole = {"uncompressible_response_codes": [206]}
+    # Responses pass the filters in reverse, so this removes only the service's own header.
+    no_origin = {"response_mutations": [{"remove": "access-control-allow-origin"}]}
     return [
-        fixed(admitting.GZIP, "compressor.v3.Compressor", compressor_library=gzip),
+        fixed(
+            admitting.GZIP,
+            "compressor.v3.Compressor",
+            compressor_library=gzip,
+            response_direction_config=whole,
+        ),
         fixed(admitting.HEADERS, "header_mutation.v3.HeaderMutation"),
         fixed(admitting.CORS, "cors.v3.Cors"),
+        fixed(admitting.ORIGIN, "header_mutation.v3.HeaderMutation", mutations=no_origin),
         fixed(admitting.ADDRESSES, "rbac.v3.RBAC"),
         discovered(admitting.TOKENS, "jwt_authn.v3.JwtAuthentication", is_off=True),
         discovered(admitting.SCRIPT, "lua.v3.Lua", is_off=False),
