@@ -6,10 +6,11 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from urllib.parse import urlsplit
 
 import pytest
 from console_site import Site
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 from playwright.sync_api import TimeoutError as PlaywrightTimeoutError
 from waiting import wait_until
 
@@ -316,6 +317,25 @@ def test_language_and_theme(
     expect(page.locator("h1")).to_have_text("Services")
     page.locator("#theme").click()
     assert page.evaluate("document.documentElement.dataset.theme") == "light"
+
+
+def test_a_tab_that_reconnects_changes_no_language(open_page: Open) -> None:
+    """A tab keeps its language after another has switched, and does not undo that choice."""
+    page = open_page("/")
+    streams: list[Route] = []
+    page.route("**/live/services?*", lambda route: streams.append(route), times=1)
+    with page.expect_request("**/live/services?*"):
+        page.goto(page.url + "services?q=no-such&lang=zh")
+    shown = page.locator("#listing").inner_text()
+    other = page.context.new_page()
+    other.goto(page.url.replace("lang=zh", "lang=en"))
+
+    with page.expect_response(lambda it: urlsplit(it.url).path == "/services"):
+        streams[0].abort()
+    expect(page.locator("#banner")).to_be_hidden()
+    assert page.locator("#listing").inner_text() == shown
+    other.get_by_role("link", name="Overview").first.click()
+    expect(other.locator("h1")).to_have_text("Overview")
 
 
 def test_a_killed_node_is_seen(

@@ -278,8 +278,8 @@ class Console:
         hurried = call._replace(queries=self._queries.within(page.wait_ms / 1000.0))
         view = await service_frame.view_of(self._site, page, hurried)
         of_service = service_frame.frame_of(self._site, page, call)
-        query = dict(call.query)
-        query.pop("lang", None)
+        # Another tab can change the cookie, so the stream names the page's language.
+        query = {**call.query, "lang": call.renderer.language}
         address = f"/live{call.path}?"
         token = self.streams.remember(view)
         text = call.renderer.page(

@@ -147,7 +147,10 @@
   }
   // The stream may have failed because the login ended. If so, reload to get the login page.
   async function checkLogin() {
-    const answer = await fetch(location.href, { headers: { accept: "text/html" }, redirect: "manual" }).catch(() => null);
+    // With `lang`, the answer would undo a later choice of language.
+    const here = new URL(location.href);
+    here.searchParams.delete("lang");
+    const answer = await fetch(here, { headers: { accept: "text/html" }, redirect: "manual" }).catch(() => null);
     // Only the status matters; the body would compete with the stream on a slow connection.
     answer?.body?.cancel();
     if (answer && (answer.type === "opaqueredirect" || answer.status === 403)) location.reload();
