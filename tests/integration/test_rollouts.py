@@ -115,7 +115,12 @@ class Shop:
         until(lambda: self.rollout(service).get("number", number) != number or started.poll())
 
     def ended(self, service: str) -> tuple[int, str]:
-        return self.waiting[service].wait(WAIT_S), (self.folder / f"{service}.log").read_text()
+        log = self.folder / f"{service}.log"
+        try:
+            return self.waiting[service].wait(WAIT_S), log.read_text()
+        except subprocess.TimeoutExpired as error:
+            error.add_note(log.read_text())
+            raise
 
     def get(self, path: str) -> Any:
         """Ask any node that answers."""
@@ -274,6 +279,9 @@ def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
     until(lambda: shop.rollout("good").get("is_tidy"))
     assert [(e["version"], e["enabled"]) for e in shop.instances("good")] == [("v2", True)]
     assert "good" not in shop.run("rules", "list")
+    # The others are judged on this caller's calls too, and an ejected instance gets few of them.
+    for service in shop.waiting:
+        shop.ended(service)
     output, _ = shop.caller.communicate(timeout=WAIT_S)
     outcomes = json.loads(output)
     assert [{*outcomes[each]} for each in ("good", "tuned", "slow")] == [{"200"}] * 3
