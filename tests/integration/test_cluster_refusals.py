@@ -180,8 +180,10 @@ def test_a_directory_of_another_cluster(home: Home, tmp_path: Path, voted: bool)
         )
 
     async def found() -> None:
-        async with elsewhere.connect() as registry:
-            await until_status(registry, lambda status: len(status.nodes) == (1 if voted else 2))
+        # The controller lists a node before that node has stored the cluster's id.
+        async with ssgovern.connect(elsewhere.nodes[number].address, timeout=60.0) as registry:
+            while not (await registry.status()).cluster_id:
+                await asyncio.sleep(0.05)
 
     if voted:
         elsewhere.nodes[1].start()
