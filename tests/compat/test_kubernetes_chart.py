@@ -177,6 +177,13 @@ def test_everything_is_admitted(plane: ControlPlane) -> None:
     assert done.stdout.strip() == ZONES["host-3"], done.stderr
 
 
+def test_seata_registers_no_external_name() -> None:
+    """A pod's load balancer lacks Seata's port, so its name would cut off all Seata clients."""
+    values = "external.domain=sg.example,protocols.seata=8091"
+    assert "$(POD_NAME).ss-govern-nodes.$(POD_NAMESPACE).svc:8091" in render(values).stdout
+    assert '"own:1"' in render(values, "settings.seata.advertise=own:1").stdout
+
+
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_released_manifest_upgrades_in_place(plane: ControlPlane, release: str) -> None:
     """Five nodes keep their volumes and their address under `apply`, and then under Helm."""
@@ -253,6 +260,10 @@ def test_the_pods_run_with_tls_and_tokens(tmp_path: Path, *, has_ipv6: bool) -> 
             for each in found["Service", "ss-govern"]["spec"]["ports"]:
                 if each["protocol"] == "TCP":
                     socket.create_connection((hosts.address(1), each["port"]), 30).close()
+
+        seata = "ss-govern get seata-server -g SEATA_GROUP"
+        inner = "ss-govern-2.ss-govern-nodes.test.svc:8091"
+        wait_until(lambda: inner in admin(seata), pods.logs, WAIT_S)
 
         admin("ss-govern access tokens create --role admin")
         admin(documented("roles set gateway").partition(" -- ")[2])

@@ -124,6 +124,13 @@ spec:
             {{- $settings = merge (dict $protocol (dict "host" $all "port" $port)) $settings }}
             {{- end }}
             {{- end }}
+            {{- if .Values.protocols.seata }}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- /* Not the name in `external.domain`, which leads only to the native port. */}}
+            {{- $inside := printf "$(POD_NAME).%s-nodes.$(POD_NAMESPACE).svc:%d" $name (int .Values.protocols.seata) }}
+            {{- $settings = merge $settings (dict "seata" (dict "advertise" $inside)) }}
+            {{- end }}
             {{- with include "ss-govern.settings" $settings | trim }}{{ nindent 12 . }}{{ end }}
           ports:
             {{- range $port, $it := $ports }}
