@@ -291,12 +291,14 @@ def test_export(scene: SyncScene) -> None:
 
 
 def test_a_missing_namespace_is_reported(scene: SyncScene) -> None:
-    """A running sync logs that it cannot export to a mistyped namespace."""
+    """A running sync names a mistyped namespace of either direction."""
     scene.install("sync.export={legacy}")
     with scene.connect() as registry:
         registry.register("legacy", host="203.0.113.1", port=8080)
-        with scene.running("--export-to=shpo", f"--kubeconfig={scene.here.plane.kubeconfig}"):
+        mistyped = "--export-to=shpo", "--import-from=sohp"
+        with scene.running(*mistyped, f"--kubeconfig={scene.here.plane.kubeconfig}"):
             assert 'namespaces "shpo" not found' in scene.log.read_text()
+            assert scene.log.read_text().count("no Service in the namespace sohp") == 1
 
 
 def test_nothing_is_removed_while_a_side_cannot_be_read(scene: SyncScene) -> None:

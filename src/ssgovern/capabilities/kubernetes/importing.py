@@ -37,6 +37,8 @@ class Imports:
     """The services whose instances cannot be told, each with the reason."""
     skipped: dict[str, str] = field(default_factory=dict)
     """The labelled Services that cannot have instances, each with the reason."""
+    empty: set[str] = field(default_factory=set)
+    """The namespaces without a labelled Service."""
 
     def add_namespace(
         self,
@@ -50,9 +52,11 @@ class Imports:
         for each in slices.values():
             if EXPORTED_BY not in labels_of(each):
                 slices_of[labels_of(each).get(SLICE_OF, "")].append(each)
+        self.empty.add(namespace)
         for name, service in services.items():
             if labels_of(service).get(IMPORT, "").lower() != "true":
                 continue
+            self.empty.discard(namespace)
             if service["spec"].get("type") == "ExternalName":
                 self.skipped[f"{namespace}/{name}"] = (
                     f"the Service {namespace}/{name} is not imported: an ExternalName has no pods;"

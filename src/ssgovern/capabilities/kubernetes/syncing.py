@@ -13,6 +13,7 @@ from ssgovern.capabilities.kubernetes.api import KubeApi, KubeRefusedError, Watc
 from ssgovern.capabilities.kubernetes.exporting import Exporter, ObjectChange
 from ssgovern.capabilities.kubernetes.importing import ImportMirror, Imports
 from ssgovern.capabilities.kubernetes.objects import (
+    IMPORT,
     PODS,
     SERVICE,
     SERVICES,
@@ -90,13 +91,21 @@ class KubeSource:
     ) -> None:
         self._lists = lists
         self._mirror = mirror
-        self._problems = _Problems(progress)
+        self._progress, self._problems = progress, _Problems(progress)
+        self._empty: set[str] = set()
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances of the wanted services."""
         found = Imports()
         for namespace, lists in self._lists.items():
             found.add_namespace(namespace, *(each.current() for each in lists))
+        # Kubernetes lists a namespace that does not exist as an empty one.
+        for namespace in sorted(found.empty - self._empty):
+            self._progress.note(
+                f"no Service in the namespace {namespace} has the label {IMPORT}=true;"
+                " label one, or check --import-from"
+            )
+        self._empty = found.empty
         self._mirror.unclear = found.unclear
         self._problems.replace(found.unclear | found.skipped)
         return [each for each in found.instances if wanted(each.service)]
