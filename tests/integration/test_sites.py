@@ -292,6 +292,8 @@ class Story:
         await home.publish("pay.yaml", "pool: 3")
         await self.until(lambda: self.content("pay.yaml"), "pool: 3")
         assert len(await home.history("pay.yaml")) == 3
+        await away.delete("a.Pay", group="mapping")
+        await self.until(lambda: self.content("a.Pay", "mapping"), "east-app,west-app")
         assert "password" not in self.said()
 
     async def fail_over_and_back(self) -> None:

@@ -6,7 +6,7 @@ label is never exported. So neither a copy nor a local edit of it travels on, or
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
@@ -41,6 +41,10 @@ def _is_exported(item: ConfigItem) -> bool:
     return HOME not in labels and _LOCK_INDEX not in labels and not item.version.audience
 
 
+def _stamp_of(item: ConfigItem) -> tuple[int, int]:
+    return item.version.version, item.version.published_at_ms
+
+
 def merged_mapping(ours: bytes, theirs: bytes) -> bytes:
     """Return our comma-separated names, followed by those that only the other list has."""
     names = dict.fromkeys(filter(None, (each.strip() for each in ours.split(b","))))
@@ -68,6 +72,7 @@ class SiteItems:
         self._read: dict[tuple[str, str], tuple[tuple[int, int], OldItem]] = {}
         """Each item as it was last read, with the number and time of that version."""
         self._merged: dict[str, OldItem] = {}
+        self._our_mappings: dict[str, tuple[int, int]] = {}
         self._denied: set[tuple[str, str]] = set()
         self._steps = 0
         self.step = ItemCopier(self, ours, origin_of(site), wanted, progress, title=THIS_SITE).step
@@ -80,14 +85,16 @@ class SiteItems:
         self._steps += 1
         if is_review:
             self._report_unmatched(wanted, selected)
-            await self._report_orphans(wanted, selected)
+            ours = await self._select(self._ours, wanted)
+            self._report_orphans(ours, selected)
+            self._review_mappings(ours)
         for key in self._denied - listed.keys():
             self._forget_denial(key)
 
         async def read_one(key: tuple[str, str]) -> None:
             if key in self._denied and not is_review:
                 return
-            stamp = listed[key].version.version, listed[key].version.published_at_ms
+            stamp = _stamp_of(listed[key])
             if key not in self._read or self._read[key][0] != stamp:
                 await self._fetch(*key, stamp)
 
@@ -119,12 +126,12 @@ class SiteItems:
                     f" the token for {self._site} needs config-read on it",
                 )
 
-    async def _report_orphans(
-        self, wanted: NameFilter, theirs: Collection[tuple[str, str]]
+    def _report_orphans(
+        self, ours: Mapping[tuple[str, str], ConfigItem], theirs: Collection[tuple[str, str]]
     ) -> None:
         names = first_names(
             "/".join(key)
-            for key, each in (await self._select(self._ours, wanted)).items()
+            for key, each in ours.items()
             if each.version.labels.get(HOME) == self._site and key not in theirs
         )
         if names:
@@ -135,6 +142,13 @@ class SiteItems:
             )
         else:
             self._progress.solved("orphans")
+
+    def _review_mappings(self, ours: Mapping[tuple[str, str], ConfigItem]) -> None:
+        """Merge again what has changed here: a restore can lose the other site's names."""
+        stamps = {name: _stamp_of(it) for (group, name), it in ours.items() if group == _MAPPINGS}
+        same = {name for name, _ in stamps.items() & self._our_mappings.items()}
+        self._merged = {name: each for name, each in self._merged.items() if name in same}
+        self._our_mappings = stamps
 
     def _forget_denial(self, key: tuple[str, str]) -> None:
         self._denied.discard(key)
