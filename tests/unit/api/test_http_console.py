@@ -7,11 +7,15 @@ import re
 import string
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from pathlib import Path
+from unittest.mock import PropertyMock, patch
 
 import httpx
 import pytest
 from builders import ORDERS
 from node_cores import Answer, Wire
+from nodes import Stage, for_real
+from processes import free_port
 from starlette.types import Message
 from web import Site
 
@@ -25,8 +29,10 @@ from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, languag
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.client.registry import Registry
 from ssgovern.controller.access import BUILT_IN
-from ssgovern.errors import UnavailableError
+from ssgovern.errors import ShuttingDownError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
+from ssgovern.node.config.keys import HttpConfig
+from ssgovern.node.http import NodeBackend
 from ssgovern.service.access import Access, Principal
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
@@ -462,3 +468,18 @@ def test_capabilities_replace_no_text() -> None:
     """Capabilities reuse no text key, since all pages share one table."""
     keys = [*OWN_TEXTS, *(key for each in extensions() for key in each.texts)]
     assert sorted(keys) == sorted(TEXTS)
+
+
+def test_no_page_crashes_while_its_node_stops(tmp_path: Path) -> None:
+    """The refusal of a stopping node must not escape from a task group as an internal error."""
+    port = free_port()
+
+    async def body(stage: Stage) -> None:
+        async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}", timeout=60.0) as http:
+            menu = re.findall(r'<a[^>]* href="(/[a-z/]*)"', (await http.get("/events")).text)
+            assert {"/", "/rules"} <= {*menu}
+            stopping = PropertyMock(side_effect=ShuttingDownError("this node is stopping"))
+            with patch.object(NodeBackend, "_serving", stopping):
+                assert [each for each in menu if (await http.get(each)).status_code == 500] == []
+
+    for_real(body, tmp_path, http=HttpConfig(port=port))

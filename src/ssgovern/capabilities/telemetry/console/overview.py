@@ -70,8 +70,13 @@ def add(site: Site) -> None:
 
 async def _firing(site: Site, call: ConsoleCall) -> list[ShownAlarm] | SsGovernError:
     backend, reach = site.backend, reach_of(site, call, "read")
-    operations = AlarmOperations(backend.services["telemetry"], backend.cluster_client, reach)
-    return await briefly(call, ("firing", reach), operations.firing)
+
+    async def ask() -> list[ShownAlarm]:
+        # A stopping node raises when it is asked for its services.
+        telemetry = backend.services["telemetry"]
+        return await AlarmOperations(telemetry, backend.cluster_client, reach).firing()
+
+    return await briefly(call, ("firing", reach), ask)
 
 
 async def _count(site: Site, call: ConsoleCall) -> Response:
