@@ -123,7 +123,8 @@ def test_the_console_works_behind_nginx_as_the_manual_says(tmp_path: Path) -> No
             "listen 443": f"listen 127.0.0.1:{outside}",
             "/etc/nginx/console.crt": papers.cert,
             "/etc/nginx/console.key": papers.key,
-            "127.0.0.1:7421": f"127.0.0.1:{here}",
+            "127.0.0.1:7421": "nodes",
+            "server {": f"upstream nodes {{ ip_hash; server 127.0.0.1:{here}; }}\nserver {{",
         },
     )
     ann, eve = Browser(outside, "127.0.0.2"), Browser(outside, "127.0.0.3")

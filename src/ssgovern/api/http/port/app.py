@@ -318,7 +318,8 @@ class HttpApp:
             " by its own names only. Set http.public_url to what browsers open"
             if self._reached
             else f"the request is for {named[:100]!r}; this node listens on loopback and answers "
-            "to its own names only. Behind a proxy, set http.public_url to what browsers open",
+            "to its own names only. Behind a proxy, set http.public_url to what browsers open, "
+            "and let the proxy pass the Host header on",
             field="host",
         )
 
