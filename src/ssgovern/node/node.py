@@ -68,6 +68,7 @@ from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.access_audit import AuditedChange
 from ssgovern.service.audit import Audit
 from ssgovern.service.cluster_events import ClusterEvents
 from ssgovern.service.lost import LostInstances
@@ -222,7 +223,7 @@ class Node:
         self.access = open_access(config, runtime, self.secrets)
         """Authentication and authorization."""
         self.access_commands = AccessCommands(
-            self.decide_access, runtime, self._audit_access_change
+            self.access, self.decide_access, runtime, self._audit_access_change
         )
         self.audit = Audit(runtime.wall_ms)
         self._audit_log = AuditLog(self.audit)
@@ -753,10 +754,10 @@ class Node:
             await self.access_commands.run()
 
     def _audit_access_change(
-        self, requester: Requester, action: str, target: str, error: SsGovernError | None
+        self, requester: Requester, change: AuditedChange, error: SsGovernError | None
     ) -> None:
         assert isinstance(requester, NativeConnection), "HTTP audits its own requests"
-        auditing.note(requester, action, target, error=error)
+        auditing.note(requester, change.action, change.target, error=error, changes=change.changes)
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
         """Change users, tokens or roles; return a description once the change is in effect."""

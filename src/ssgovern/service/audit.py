@@ -33,6 +33,11 @@ def is_anonymous_failure(entry: native_pb2.AuditEntry) -> bool:
     return entry.who == ANYBODY and entry.outcome != OK
 
 
+def _is_by(entry: native_pb2.AuditEntry, who: str) -> bool:
+    """Whether the caller has this name, or is "token ID of" that user."""
+    return who in (entry.who, entry.who.partition(" of ")[2])
+
+
 class _RateLimit:
     """Limits the audit entries per minute, for each client address and in total."""
 
@@ -153,7 +158,7 @@ class Audit:
                 continue
             if request.before_ms and entry.time_ms >= request.before_ms:
                 continue
-            if request.who and entry.who != request.who:
+            if request.who and not _is_by(entry, request.who):
                 continue
             found.entries.append(entry)
         return found

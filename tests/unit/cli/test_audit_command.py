@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 from pathlib import Path
 
 import httpx
@@ -16,10 +17,11 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.cli.admin.audit import line_of
 from ssgovern.cli.app import app
+from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.audit import AuditTail
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.node.config.keys import HttpConfig, config_keys
-from ssgovern.service.access import Principal
+from ssgovern.node.config.keys import AccessConfig, HttpConfig, config_keys
+from ssgovern.service.access import Principal, new_token
 from ssgovern.wire.pb import native_pb2
 
 ANN = Principal("ann", "user:ann")
@@ -29,6 +31,35 @@ BOB = Principal("bob", "user:bob")
 def call(address: str, *arguments: str) -> Result:
     cleared = {key.variable: None for key in config_keys()}
     return CliRunner().invoke(app, ["audit", *arguments, "-s", address], env=cleared)
+
+
+def test_a_user_s_changes_of_access_are_found_with_their_values(tmp_path: Path) -> None:
+    """`--who` includes the user's tokens, and a lock-out differs from its reversal."""
+
+    first = new_token(os.urandom)
+
+    async def body(stage: Stage) -> None:
+        address = f"127.0.0.1:{stage.ready.port}"
+        async with ssgovern.connect(address, token=first.text, cache_dir=None) as registry:
+            access = AccessAdministration(registry)
+            await access.set_user("joann", create=True, password="a long secret", roles=["admin"])
+            token = (await access.create_token(owner="joann")).token
+        async with ssgovern.connect(address, token=token, cache_dir=None) as registry:
+            access = AccessAdministration(registry)
+            await access.set_user("bob", create=True, password="a long secret", roles=["reader"])
+            await access.set_user("bob", roles=["operator"], disabled=True)
+            await access.set_role("shop", [("prod", "*", ["read"])])
+
+        def by(who: str) -> str:
+            return call(address, "--who", who, "--token", token).output
+
+        shown = await asyncio.to_thread(by, "joann")
+        for text in ("a new one", "reader -> operator", "disabled false -> true", "prod * read"):
+            assert text in shown
+        assert "secret" not in shown
+        assert "set_user" not in await asyncio.to_thread(by, "ann")
+
+    for_real(body, tmp_path, access=AccessConfig(admin_token_hash=f"{first.id}:{first.hash.hex()}"))
 
 
 def test_entries_are_shown_as_lines_and_json(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ files audit*.jsonl of their data directories. Ctrl-C stops --follow with exit co
 
 
 @click.command(epilog=_HELP)
-@click.option("--who", default="", help="Only this user or token, by its full name in the log.")
+@click.option("--who", default="", help="Only this caller, as the log names it, and its tokens.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 100_000),

@@ -16,7 +16,8 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.node.access.passwords import Passwords
 from ssgovern.runtime import Runtime
-from ssgovern.service.access import TOKEN_PREFIX, new_token
+from ssgovern.service.access import TOKEN_PREFIX, Access, new_token
+from ssgovern.service.access_audit import AuditedChange, audited
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -37,8 +38,8 @@ class Requester(Protocol):
     def flush(self) -> None: ...
 
 
-OnDone = Callable[[Requester, str, str, SsGovernError | None], None]
-"""Called after each request with its connection, action, target and error, if any."""
+OnDone = Callable[[Requester, AuditedChange, SsGovernError | None], None]
+"""Called after each request with its connection, its change and its error, if any."""
 
 
 class _Waiting(NamedTuple):
@@ -50,7 +51,8 @@ class _Waiting(NamedTuple):
 class AccessCommands:
     """The queue of access changes. Run `run` as a task to process it."""
 
-    def __init__(self, decide: Decide, runtime: Runtime, on_done: OnDone) -> None:
+    def __init__(self, access: Access, decide: Decide, runtime: Runtime, on_done: OnDone) -> None:
+        self._access = access
         self._decide = decide
         self._on_done = on_done
         self._runtime = runtime
@@ -84,14 +86,15 @@ class AccessCommands:
 
     async def _answer(self, waiting: _Waiting) -> None:
         requester, request_id, request = waiting
+        change = audited(request, self._access.state)
         try:
             response = await self.ask(request)
         except SsGovernError as error:
-            self._on_done(requester, *_named(request), error)
+            self._on_done(requester, change, error)
             requester.reply_error(MessageType.ACCESS, request_id, error_to_wire(error))
         else:
-            action, target = _named(request)
-            self._on_done(requester, action, target or response.sentence, None)
+            target = change.target or response.sentence
+            self._on_done(requester, change._replace(target=target), None)
             requester.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         finally:
             requester.in_flight -= 1
@@ -131,19 +134,3 @@ class AccessCommands:
             hashed = await self.passwords.hash(user.password) if user.password else ""
             user.ClearField("password")
             user.password_hash = hashed
-
-
-def _named(request: native_pb2.AccessRequest) -> tuple[str, str]:
-    """Return a request's action and target, without passwords or hashes."""
-    kind = request.WhichOneof("command")
-    match kind:
-        case "user":
-            return "set_user", request.user.name
-        case "role":
-            return "set_role", request.role.name
-        case "remove_user" | "remove_role" | "revoke_token":
-            return kind, str(getattr(request, kind))
-        case "token":
-            return "create_token", request.token.id
-        case _:
-            return "access", ""

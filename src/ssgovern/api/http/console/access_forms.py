@@ -16,6 +16,7 @@ from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.controller.access import ADMIN, AccessState, Grant
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.service.access import check_password, role_names
+from ssgovern.service.access_audit import NEW_PASSWORD, grants_text
 from ssgovern.service.audit import Changed
 
 Form = Mapping[str, Sequence[str]]
@@ -101,7 +102,7 @@ def noted(wanted: AccessForm, state: AccessState) -> list[Changed]:
             user = state.users.get(wanted.name)
             return [("roles", ", ".join(user.roles) if user else "", roles)]
         case "users", "password":
-            return [("password", "", "a new one")]
+            return [NEW_PASSWORD]
         case "tokens", "add":
             fields = (("note", wanted.value("note")), ("owner", wanted.value("owner")))
             return [(name, "", value) for name, value in (("roles", roles), *fields) if value]
@@ -110,7 +111,11 @@ def noted(wanted: AccessForm, state: AccessState) -> list[Changed]:
             before = state.roles.get(name)
             return [
                 ("name", "", name),
-                ("grants", _in_words(before.grants) if before else "", _in_words(_grants(wanted))),
+                (
+                    "grants",
+                    grants_text(before.grants) if before else "",
+                    grants_text(_grants(wanted)),
+                ),
             ]
         case _:
             return []
@@ -216,7 +221,3 @@ def _grants(wanted: AccessForm) -> list[Grant]:
             namespace, service = wanted.value(f"namespace.{at}"), wanted.value(f"service.{at}")
             found.append(Grant(namespace or "*", service or "*", tuple(actions)))
     return found
-
-
-def _in_words(grants: Sequence[Grant]) -> str:
-    return "; ".join(f"{each.namespace} {each.service} {','.join(each.actions)}" for each in grants)
