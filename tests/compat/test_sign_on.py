@@ -169,6 +169,19 @@ def test_a_provider_cannot_name_somebody_else(company: Company, new_page: Open) 
     expect(page.get_by_role("alert")).to_contain_text("user bob is disabled")
 
 
+def test_people_are_told_from_local_users(company: Company, new_page: Open) -> None:
+    """The console offers them no password, and the command says what a password does."""
+    claims = {"preferred_username": "hal", "groups": {"cn=platform,ou=groups": {"1": "co"}}}
+    page = company.enter(new_page(), "u8", "/access", **claims)
+    rows = page.locator("#users tr")
+    expect(rows.filter(has_text="hal")).to_contain_text("single sign-on")
+    expect(rows.filter(has_text="New password")).to_contain_text("root")
+    listed = json.loads(company.admin("access", "users", "list", "--json"))
+    assert [each["name"] for each in listed if not each["sso"]] == ["root"]
+    said = company.admin("access", "users", "set", "hal", "--password-stdin")
+    assert "replaces single sign-on" in said
+
+
 def test_the_command_line_logs_in_until_the_groups_are_gone(
     company: Company, new_page: Open, tmp_path: Path
 ) -> None:
@@ -190,7 +203,7 @@ def test_the_command_line_logs_in_until_the_groups_are_gone(
     assert stat.S_IMODE((tmp_path / "ss-govern/logins.json").stat().st_mode) == 0o600
     assert run_forked("services", *server, env=env).returncode == 0
     assert run_forked("audit", *server, env=env).returncode != 0
-    assert re.search(r"token \w+ of cleo", company.admin("audit"))
+    assert re.search(r"token \w+ of cleo", company.admin("audit", "--who", "cleo"))
     assert "create_token cleo" in company.admin("audit")
     other = run_forked("services", "-s", company.cluster.nodes[1].address, env=env)
     assert other.returncode != 0

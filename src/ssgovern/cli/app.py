@@ -113,7 +113,8 @@ _NEXT = {
     ErrorCode.NOT_CONTROLLER: "the cluster has no controller; check `ss-govern cluster status`",
     ErrorCode.OUTCOME_UNKNOWN: "check whether the change was applied before retrying",
     ErrorCode.UNAUTHENTICATED: (
-        "an admin can create a token with `ss-govern access tokens create`"
+        "an admin can create a token with `ss-govern access tokens create`; with single sign-on, "
+        "run `ss-govern login` with the same --server"
     ),
     ErrorCode.CORRUPTION: "run `ss-govern fsck` for a diagnosis and next steps; nothing was "
     "changed",

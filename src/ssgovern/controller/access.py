@@ -352,8 +352,11 @@ def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
         user = replace(user, disabled=wanted.disabled)
     if user == before:
         return AccessDecision(None, f"User {user.name} is unchanged.")
-    verb = "Changed" if before else "Made"
-    return AccessDecision(AccessChange(users=(user,)), f"{verb} user {user.name}.")
+    sentence = f"{'Changed' if before else 'Made'} user {user.name}."
+    old_hash = before.password_hash if before else ""
+    if old_hash.startswith(SIGNED_ON) and old_hash != user.password_hash:
+        sentence += " The password replaces single sign-on; to undo that, remove the user."
+    return AccessDecision(AccessChange(users=(user,)), sentence)
 
 
 def _remove_user(state: AccessState, name: str) -> AccessDecision:

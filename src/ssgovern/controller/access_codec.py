@@ -5,10 +5,9 @@ Request sizes are checked here; `access` validates the content.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from ssgovern import limits
 from ssgovern.controller.access import (
+    SIGNED_ON,
     AccessChange,
     AccessCommand,
     AccessState,
@@ -54,14 +53,12 @@ def change_from_wire(message: access_pb2.AccessChanged) -> AccessChange:
 
 def state_to_show(state: AccessState) -> access_pb2.AccessChanged:
     """Encode the state for clients, omitting password and token hashes."""
-    whole = state.whole()
-    return change_to_wire(
-        replace(
-            whole,
-            users=tuple(replace(user, password_hash="") for user in whole.users),
-            tokens=tuple(replace(token, hash=b"") for token in whole.tokens),
-        )
-    )
+    shown = change_to_wire(state.whole())
+    for user in shown.users:
+        user.sso, user.password_hash = user.password_hash.startswith(SIGNED_ON), ""
+    for token in shown.tokens:
+        token.hash = b""
+    return shown
 
 
 def command_from_wire(request: native_pb2.AccessRequest) -> ChangeAccess:

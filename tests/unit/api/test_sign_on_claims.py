@@ -88,9 +88,10 @@ def test_a_login_removes_only_the_expired_tokens_of_that_person() -> None:
 
 
 def test_groups_are_found_where_providers_put_them() -> None:
-    """A claim is a list or one group, and its name a path or a URL with dots."""
+    """A claim is a list, an object or one group, and its name a path or a URL with dots."""
     assert people.groups_in({"realm_access": {"roles": ["a", 1]}}, "realm_access.roles") == ["a"]
     assert people.groups_in({"https://x.example/g": "a b"}, "https://x.example/g") == ["a b"]
+    assert people.groups_in({"groups": {"a": {"1": "co"}, "b": False}}, "groups") == ["a"]
     assert people.groups_in({"groups": []}, "groups") == []
     assert people.groups_in({"a": "b"}, "a.b") is None
 

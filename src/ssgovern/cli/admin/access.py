@@ -65,7 +65,7 @@ async def whoami(target: Target) -> int:
 
 @access.group()
 def users() -> None:
-    """Manage users, who log in to the console with a password."""
+    """Manage users, who log in to the console with a password or by single sign-on."""
 
 
 @users.command("list")
@@ -77,14 +77,14 @@ async def list_users(target: Target) -> int:
     if target.json:
         print_json(
             [
-                {"name": user.name, "roles": list(user.roles), "disabled": user.disabled}
-                for user in state.users
+                {"name": it.name, "roles": list(it.roles), "disabled": it.disabled, "sso": it.sso}
+                for it in state.users
             ]
         )
     else:
         rows = [
-            (user.name, ", ".join(user.roles), "disabled" if user.disabled else "")
-            for user in state.users
+            (it.name, ", ".join(it.roles), " ".join(["disabled"] * it.disabled + ["sso"] * it.sso))
+            for it in state.users
         ]
         print_table(("USER", "ROLES", ""), rows)
     return EXIT_OK

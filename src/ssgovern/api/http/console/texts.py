@@ -549,10 +549,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "sessions_shown": ("{n} sessions", "{n} 个会话"),
     # --- access
     "users": ("Users", "用户"),
-    "users_text": (
-        "People who log in to this console with a password.",
-        "用密码登录本控制台的人。",
-    ),
+    "users_text": ("People who log in to this console.", "登录本控制台的人。"),
+    "user_sso": ("single sign-on", "单点登录"),
     "users_none": ("No users.", "没有用户。"),
     "tokens": ("Tokens", "令牌"),
     "tokens_text": (

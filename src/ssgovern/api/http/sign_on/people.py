@@ -27,6 +27,8 @@ def groups_in(claims: Claims, claim: str) -> list[str] | None:
             found = found.get(part) if isinstance(found, Mapping) else None
     if isinstance(found, str):
         return [found]
+    if isinstance(found, Mapping):
+        return [name for name, value in found.items() if value]
     return [each for each in found if isinstance(each, str)] if isinstance(found, list) else None
 
 
@@ -69,8 +71,11 @@ def user_for(
 def without_role(name: str, groups: Sequence[str] | None, claim: str) -> PermissionDeniedError:
     """Return the error for a person whose groups give no role."""
     if groups is None:
-        why = f"the provider sent no claim {claim!r}: an admin must set sso.groups_claim or scopes"
+        why = (
+            f"the provider sent no claim {claim!r}: either {name} is in no group, or an admin must"
+            " add it to the ID token, or set sso.groups_claim or sso.scopes"
+        )
     else:
-        shown = "; ".join(groups[:_GROUPS_SHOWN]) or "none"
+        shown = "; ".join(groups[:_GROUPS_SHOWN]) or "none as text"
         why = f"sso.roles gives no existing role to the groups that the provider sent ({shown})"
     return PermissionDeniedError(f"{name} has no role, because {why}")

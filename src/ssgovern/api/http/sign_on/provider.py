@@ -161,6 +161,8 @@ async def _json(client: httpx.AsyncClient, method: str, url: str, **more: Any) -
             body += piece
             if len(body) > limits.SIGN_ON_ANSWER_BYTES_MAX:
                 raise UnavailableError(f"the answer of {url} is too large")
+    if response.headers.get("content-type", "").lower().startswith("application/jwt"):
+        raise UnavailableError(f"{url} signs or encrypts its answer: turn that off for this client")
     if response.status_code == 200:
         return dict(json.loads(body))
     code = json.loads(body).get("error", "") if body.startswith(b"{") else ""
