@@ -110,6 +110,10 @@ OTHERS: dict[str, tuple[MessageType, Message]] = {
 }
 OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
     "hello-principal": (MessageType.HELLO, native_pb2.HelloResponse(principal="ann")),
+    "access-sso-user": (
+        MessageType.ACCESS,
+        native_pb2.AccessResponse(state={"users": [{"name": "ann", "sso": True}]}),
+    ),
     "access-for-backup": (MessageType.ACCESS, native_pb2.AccessResponse(for_backup=True)),
     "access-secrets": (
         MessageType.ACCESS,
