@@ -391,7 +391,8 @@ class FakeConnection(FrameConnection):
         target: ServiceKey | Pattern
         if request.HasField("pattern"):
             target = pattern_from_wire(request.pattern)
-            keys = dict.fromkeys([*filter(target.matches, sorted(node.services)), *known])
+            listed = sorted(key for key, instances in node.services.items() if instances)
+            keys = dict.fromkeys([*filter(target.matches, listed), *known])
         else:
             target = key_from_wire(request.service)
             keys = {target: None}

@@ -327,7 +327,8 @@ def test_a_prefix_is_entered_whole_and_follows_new_services() -> None:
     stage.play(program)
 
 
-def test_a_prefix_forgets_services_that_are_long_gone() -> None:
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_a_prefix_forgets_services_that_are_long_gone(*, reconnects: bool) -> None:
     """Removed services do not accumulate in memory, on disk or in subscribe requests."""
     stage = Stage()
 
@@ -343,6 +344,8 @@ def test_a_prefix_forgets_services_that_are_long_gone() -> None:
                 assert (await anext(everything)).added
                 stage.at_node(stage.node.take, service, "i1")
                 assert (await anext(everything)).removed
+                if reconnects and number % 5 == 0:
+                    stage.restart_node()
                 await asyncio.sleep(60)
             assert len(runtime.process.machine.disk("/cache").names()) < 15
             stage.restart_node()

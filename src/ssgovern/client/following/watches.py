@@ -122,7 +122,7 @@ class Watches:
         self._patterns: dict[Pattern, Watch[Any]] = {}
         self._entries: dict[ServiceKey, _Entry] = {}
         self._empty: dict[ServiceKey, float] = {}
-        """Empty services, with the time each was last reported empty; oldest first."""
+        """Empty services, with the time each became empty; oldest first."""
         self._acknowledged = Acknowledged()
         self._rebalancing: asyncio.TimerHandle | None = None
         self._cluster_id = b""
@@ -632,14 +632,16 @@ class Watches:
         ):
             entry.kept = True
             self.cache.mark(view, self._cluster_id)
-        if view.is_empty:
+        if not view.is_empty:
+            self._empty.pop(view.key, None)
+        elif view.key not in self._empty:
+            # Each new feed confirms the empty views, which must not postpone their eviction.
             self._on_empty(view.key)
 
     def _on_empty(self, key: ServiceKey) -> None:
         """Record that a service is empty, and evict services that have long been empty."""
         now_s = asyncio.get_running_loop().time()
         empty = self._empty
-        empty.pop(key, None)
         empty[key] = now_s
         while now_s - empty[oldest := next(iter(empty))] > EMPTY_KEPT_S:
             del empty[oldest]
