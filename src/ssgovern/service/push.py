@@ -366,6 +366,8 @@ class SnapshotCache:
     def __init__(self) -> None:
         self._kept: dict[Topic[Any], tuple[object, list[bytes]]] = {}
         self._bytes = 0
+        self._swept = 0
+        """The number of entries after the last sweep."""
 
     def get(self, service: Topic[Any], epoch: int, companions: object = None) -> list[bytes] | None:
         """Return a topic's snapshot if its epoch, revision and companions are still current."""
@@ -382,6 +384,11 @@ class SnapshotCache:
         self, service: Topic[Any], epoch: int, frames: list[bytes], companions: object = None
     ) -> None:
         """Cache a snapshot."""
+        if len(self._kept) > 2 * self._swept:
+            # An entry keeps its topic alive, and an empty topic may have left its shard for good.
+            for empty in [each for each in self._kept if not each.documents]:
+                self._drop(empty)
+            self._swept = len(self._kept)
         self._drop(service)
         self._kept[service] = ((epoch, service.revision, companions), frames)
         self._bytes += sum(map(len, frames))

@@ -12,6 +12,8 @@ from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
 from ssgovern.registry.sessions import ServerSession
+from ssgovern.registry.topics import Topic
+from ssgovern.service.push import SnapshotCache
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 
@@ -244,6 +246,18 @@ def test_pending_changes_are_merged_per_service(rig: Rig, owner: ServerSession) 
     assert len(rig.push._pending) == 1
     rig.tell()
     assert follower.agrees(ORDERS)
+
+
+def test_the_snapshots_of_services_that_are_gone_are_evicted() -> None:
+    """Each would keep its topic alive until 32 MiB of tiny frames had come together."""
+    cache, topics = SnapshotCache(), [Topic[int](ORDERS) for _ in range(100)]
+    for topic in topics:
+        topic.documents["a"] = 1
+        cache.put(topic, 1, [b"frame"])
+        if topic is not topics[0]:
+            topic.documents.clear()
+    assert cache.get(topics[0], 1)
+    assert sum(bool(cache.get(each, 1)) for each in topics) < 5
 
 
 def test_a_snapshot_is_encoded_once_for_many(rig: Rig, owner: ServerSession) -> None:
