@@ -36,6 +36,7 @@ MAY_FAIL = {
     "seata": 1,
     "logs": 1,
     "console": 5,
+    "dashboards": 0.03,
 }
 ENTRY = "{kind: entry, service: gateway, rules: [{match: {path: /*}, forward: web}]}"
 SLACK = Usage(memory_bytes=4 << 20, descriptors=10, disk_bytes=2 << 20)

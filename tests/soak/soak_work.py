@@ -123,8 +123,16 @@ class Work:
         (await self.http.request(method, url, headers=headers, **more)).raise_for_status()
 
     async def console(self, number: int) -> None:
-        for path in ("/services", "/api/v1/telemetry/topology", "/api/v1/telemetry/logs"):
+        for path in ("/services", "/api/v1/telemetry/logs"):
             await self._ask(self._port("http", number), "GET", path)
+
+    async def dashboards(self, number: int) -> None:
+        """Query often enough to fill DuckDB's eviction queues early, so that growth is a leak.
+
+        Each keeps about 32,000 entries of finished queries, outside `memory_limit`. Filling them
+        takes some 6,000 queries and 50 MB, and no setting shortens them.
+        """
+        await self._ask(self._port("http", number), "GET", "/api/v1/telemetry/topology")
 
     async def nacos(self, number: int) -> None:
         instance = {"serviceName": "by-nacos", "ip": "127.0.0.1", "port": 1 + number % 60_000}
