@@ -21,6 +21,7 @@ SHORTENED = {
         "HISTORY_CHANGES_PER_SHARD": 8,
         "METADATA_LOG_ENTRIES_KEPT": 50,
         "METADATA_LOG_ENTRIES_MAX": 200,
+        "METADATA_SEGMENT_BYTES": 128 << 10,
     },
     consul_limits: {"CONSUL_ENTRIES_CACHED": 64, "CONSUL_REMOVED_KEPT": 256},
     transaction_limits: {"ID_KEPT_MS": 300_000},
