@@ -130,7 +130,7 @@ class Work:
         """Query often enough to fill DuckDB's eviction queues early, so that growth is a leak.
 
         Each keeps about 32,000 entries of finished queries, outside `memory_limit`. Filling them
-        takes some 6,000 queries and 50 MB, and no setting shortens them.
+        takes thousands of queries, and no setting shortens them.
         """
         await self._ask(self._port("http", number), "GET", "/api/v1/telemetry/topology")
 
