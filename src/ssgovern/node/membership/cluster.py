@@ -293,8 +293,11 @@ class ClusterMembership:
                 )
         self._host.on_rows_changed(change.shards)
         self._server.push_map()
-        mine = self.metadata.state.nodes.get(self.identity.node_id)
         self._check_voted_out()
+        self._maybe_begin_candidate()
+
+    def _maybe_begin_candidate(self) -> None:
+        mine = self.metadata.state.nodes.get(self.identity.node_id)
         if mine is not None and mine.candidate and not (self._voting or self._data_loss.votes):
             self._voting = True
             self._group.create_task(self._begin_candidate(), name="begin-candidate")
@@ -346,8 +349,12 @@ class ClusterMembership:
             return
         if is_current and mine is not None and not mine.candidate:
             self._voted_out = True
-            clearing = when_it_fits(self._data_loss.clear_votes, self._stop)
-            self._group.create_task(clearing, name="damage-told")
+            self._group.create_task(self._clear_votes(), name="damage-told")
+
+    async def _clear_votes(self) -> None:
+        await when_it_fits(self._data_loss.clear_votes, self._stop)
+        # The node may have been added again during the write, and no later change need follow.
+        self._maybe_begin_candidate()
 
     def _on_link_lost(self, _node: NodeId) -> None:
         self._hand_over.on_link_lost()
