@@ -224,7 +224,7 @@ class RemoteProtocolError(SsGovernError):
 
 
 class UnavailableError(SsGovernError):
-    """No node could be reached."""
+    """No node could be reached, or none could finish the request, which may have taken effect."""
 
     code = ErrorCode.UNAVAILABLE
     retry = Retry.AFTER_REFRESH
@@ -293,6 +293,35 @@ class BreakerOpenError(CallRefusedError):
 
 class NoInstanceError(CallRefusedError):
     """The service has no instance that may receive this call."""
+
+
+class _InDoubtError(UnavailableError):
+    """The request may have taken effect, whatever its last attempt has reported."""
+
+    last: SsGovernError
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return in_doubt, (self.last,)
+
+
+_IN_DOUBT_KINDS: dict[type[SsGovernError], type[_InDoubtError]] = {}
+
+
+def in_doubt(last: SsGovernError) -> SsGovernError:
+    """Return the error for a call that may have taken effect, and whose last attempt has failed.
+
+    It is an UnavailableError or a DeadlineExceededError. It also keeps the class, code and fields
+    of `last`, for programs that look for those.
+    """
+    if isinstance(last, UnavailableError | DeadlineExceededError):
+        return last
+    reason = last.message.replace("; nothing was done", "")
+    if (kind := type(last)) not in _IN_DOUBT_KINDS:
+        members = {"__doc__": _InDoubtError.__doc__, "__module__": __name__}
+        _IN_DOUBT_KINDS[kind] = type(UnavailableError.__name__, (_InDoubtError, kind), members)
+    error = _IN_DOUBT_KINDS[kind](f"{reason}; whether the request took effect is not known")
+    error.last, error.code, error.retry, error.fields = last, last.code, last.retry, last.fields
+    return error
 
 
 def _by_code(base: type[SsGovernError]) -> dict[int, type[SsGovernError]]:

@@ -34,6 +34,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
     UnavailableError,
+    in_doubt,
 )
 from ssgovern.model import LogPosition, NodeId, ServiceKey, ShardId, session_id_of, shard_of
 from ssgovern.runtime import Runtime
@@ -142,10 +143,12 @@ class ClientSession:
         It goes to the primary of the key's shard, or to any node if there is no key. A request that
         is not `repeatable` is retried only if it certainly had no effect. Raises the node's error,
         UnavailableError if no node was reached in time, or DeadlineExceededError if a node was
-        reached but did not respond.
+        reached but did not respond. An error that ends the retries is one of these two, too, if an
+        earlier attempt may have taken effect.
         """
         body = encode(request)
         tries = self.tries(deadline)
+        may_have_run = False
         if self._in_flight.locked():
             await self._wait_for_slot(deadline)
         else:
@@ -165,6 +168,7 @@ class ClientSession:
                             sent="yes",
                         ) from None
                     last: SsGovernError = error
+                    may_have_run |= error.sent
                     self._nodes.want_map()
                 except DeadlineExceededError:
                     # The deadline has passed, here or on the node, so do not retry.
@@ -174,6 +178,7 @@ class ClientSession:
                         raise
                     self._refresh(link, channel, error)
                     last = error
+                    may_have_run |= error.code in _IN_DOUBT
                     if (
                         key is None
                         and isinstance(error, ShardMovedError)
@@ -183,7 +188,7 @@ class ClientSession:
                         # Do not retry it here: the caller must now send a request to each primary.
                         raise
                 if not await tries.pause(last):
-                    raise last
+                    raise in_doubt(last) if may_have_run else last
         finally:
             self._in_flight.release()
 
