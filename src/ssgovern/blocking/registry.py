@@ -66,7 +66,7 @@ class Registry(BlockingConfigCalls, BlockingTransactionCalls):
         try:
             # Another thread may be closing the client too, and may finish first.
             with contextlib.suppress(ClosedError):
-                thread.call(inner.close(), CLOSE_TIMEOUT_S)
+                thread.call(inner.close(), CLOSE_TIMEOUT_S + sum(inner._finishing.values()))
         finally:
             thread.end()
 

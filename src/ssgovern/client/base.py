@@ -7,7 +7,7 @@ only what is defined here. `Registry` combines the groups, and adds lifecycle an
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from ssgovern.client import arguments
 from ssgovern.client.connecting.session import ClientSession
@@ -41,6 +41,8 @@ class RegistryBase:
         self._capability_tasks: dict[asyncio.Task[None], None] = {}
         """Tasks of capabilities that run until the client is closed."""
         self._on_open: list[Callable[[], None]] = []
+        self._finishing: dict[Callable[[], Awaitable[None]], float] = {}
+        """Work that `close` waits for first, each for at most so many seconds."""
         self._upkeep: asyncio.Task[None] | None = None
         self._closed: asyncio.Event | None = None
 

@@ -7,7 +7,7 @@ Capabilities use no private attribute of a client: what they need is added here.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import TypeVar, cast
 
 from google.protobuf.message import Message
@@ -112,6 +112,10 @@ class CapabilityClient:
     def call_on_open(self, start: Callable[[], None]) -> None:
         """Call a function on the client's event loop when it opens, unless it already has."""
         self._client._on_open.append(start)
+
+    def finish_on_close(self, finish: Callable[[], Awaitable[None]], seconds_max: float) -> None:
+        """Let `close` wait for some work while the client is open. A repeat sets the time."""
+        self._client._finishing[finish] = seconds_max
 
     def cancel_on_close(self, task: asyncio.Task[None]) -> None:
         """Let the client cancel a task, and wait for it, when it closes."""

@@ -165,11 +165,27 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
     async def close(self) -> None:
         """End the session, which removes its ephemeral instances. Takes about a second at most.
 
+        Before that, running handlers of transactions may finish within their resource's `timeout`.
         Subscribed lists stay readable; pending calls raise ClosedError.
         """
         if self._upkeep is not None and self._upkeep.get_loop().is_closed():
             # The client's event loop is closed, so there is nothing left to shut down.
             return
+        try:
+            if self._closed is None:
+                await self._let_work_finish()
+        finally:
+            await self._close()
+
+    async def _let_work_finish(self) -> None:
+        for finish, seconds_max in list(self._finishing.items()):
+            try:
+                async with asyncio.timeout(seconds_max):
+                    await finish()
+            except TimeoutError:
+                _logger.warning("closing, although handlers still run after %g s", seconds_max)
+
+    async def _close(self) -> None:
         if self._closed is not None:
             await self._closed.wait()
             return
