@@ -38,8 +38,8 @@ async def _each(count: int, act: Callable[[int], Awaitable[None]]) -> None:
     await asyncio.gather(*(client() for _ in range(_AT_ONCE)))
 
 
-async def _confirm(_order: pb.Order) -> tuple[pb.Result, str]:
-    return pb.OK, ""
+async def _confirm(_order: pb.Order) -> pb.Answer:
+    return pb.Answer(result=pb.OK)
 
 
 async def _unfinished(coordinator: Coordinator) -> int:

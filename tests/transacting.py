@@ -32,9 +32,9 @@ async def working(
     """Serve resources; yield the orders so far, each like `undo stock`."""
     orders: list[str] = []
 
-    async def handle(order: pb.Order) -> tuple[pb.Result, str]:
+    async def handle(order: pb.Order) -> pb.Answer:
         orders.append(f"{pb.OrderKind.Name(order.kind).lower()} {order.resource}")
-        return answer(orders[-1]), "<b>no</b>"
+        return pb.Answer(result=answer(orders[-1]), reason="<b>no</b>")
 
     worker = Worker(registry.capability("transactions"), handle)
     who = {"namespace": registry.namespace, "application": application, "process": process}

@@ -25,11 +25,13 @@ from databases import Database
 from processes import NodeProcess
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from transacting import coordinator_of
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
-from ssgovern.capabilities.transactions.sdk.barrier import CREATE
+from ssgovern.capabilities.transactions.sdk.barrier_table import CREATE, BarrierTables
 from ssgovern.capabilities.transactions.sdk.either import resolved
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 _CLIENT = ssgovern.connect().capability("transactions")
 """Never opened: a barrier needs only its namespace and clock."""
@@ -148,7 +150,8 @@ def test_each_order_takes_effect_once(empty: Any, node: str, kind: str, library:
 
             async def obey(tx: str, order: Any, then: str = "") -> bool:
                 async with Step(_CLIENT, tx, 1 << 62, "r", order).barrier(db) as first:
-                    if first and order != "check":
+                    # A block without work is rolled back, so this one ignores the flag.
+                    if order != "check":
                         await execute(f"insert into effects values ('{tx}', '{order}')")
                     if then == "refuse":
                         raise Refused
@@ -179,6 +182,134 @@ def test_each_order_takes_effect_once(empty: Any, node: str, kind: str, library:
     asyncio.run(main())
     effects = query(database, "select * from effects")
     assert effects == [("订单", "do"), ("订单", "undo"), ("b", "do"), ("b", "confirm")]
+
+
+_TX_OF_0_4 = {"sqlite": "text", "postgresql": 'text collate "C"', "mysql": "varbinary(512)"}
+_ROW_OF_0_4 = "insert into ssg_barrier (tx, branch, state, at) values ('default {}', 1, 'done', {})"
+
+
+def make_table_of_0_4(database: Any) -> None:
+    query(
+        database,
+        f"create table ssg_barrier (tx {_TX_OF_0_4[database.kind]}, branch bigint,"
+        " state varchar(9) not null, at bigint not null, primary key (tx, branch))",
+        _ROW_OF_0_4.format("old", 1_000),
+    )
+
+
+def step_of(tx: str, order: Any, run: int, number: int = 1, checksum: int = 4_000_000_000) -> Step:
+    details = pb.Order(began_ms=run, checksum=checksum)
+    return Step(_CLIENT, tx, number, "r", order, details=details)
+
+
+@pytest.mark.parametrize(("kind", "library"), LIBRARIES)
+def test_a_table_of_0_4_is_extended_and_tells_runs_apart(
+    empty: Any, kind: str, library: str
+) -> None:
+    """Its rows keep their meaning, and workers of 0.4 can go on writing to it."""
+    make_table_of_0_4(database := empty(kind))
+    day_ms = 86_400_000
+
+    async def main() -> None:
+        async with connected(database, library) as (db, _):
+
+            async def obey(step: Step) -> tuple[bool, object]:
+                async with step.barrier(db) as first:
+                    if step.order == "do":
+                        step.result = {"茶": step.passage.began_ms}
+                return first, step.result
+
+            assert await obey(step_of("old", "do", 1_000_000)) == (False, None)
+            with pytest.raises(Refused, match="earlier saga"):
+                await obey(step_of("old", "undo", day_ms))
+            assert await obey(step_of("old", "undo", 1_000_000)) == (True, None)
+            results = [await obey(step_of("new", "do", run)) for run in (day_ms, day_ms + 1)]
+            assert results == [(True, {"茶": day_ms}), (False, {"茶": day_ms})]
+            for number in (1, 2):
+                with pytest.raises(Refused, match="other steps"):
+                    await obey(step_of("new", "do", day_ms + 1, number, checksum=7))
+            assert await obey(step_of("new", "undo", day_ms)) == (True, {"茶": day_ms})
+            # A message's second run takes the row over, and its third run's check bars the rest.
+            assert not (await obey(step_of("message", "check", 1, 0)))[0]
+            assert not (await obey(step_of("message", "check", 3, 0)))[0]
+            for run in (1, 2, 3):
+                with pytest.raises(Refused):
+                    await obey(step_of("message", "do", run, 0))
+            assert (await obey(step_of("message", "do", 4, 0)))[0]
+            assert (await obey(step_of("message", "check", 4, 0)))[0]
+
+    asyncio.run(main())
+    query(database, _ROW_OF_0_4.format("beside", 1))
+
+
+@pytest.mark.parametrize("obstacle", ["postgresql rights", "postgresql lock", "mysql lock"])
+def test_a_table_that_cannot_be_extended_works_as_before(
+    empty: Any, obstacle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    """One warning shows the statement, which then works. A busy table blocks no order for long."""
+    make_table_of_0_4(owner := empty(obstacle.split()[0]))
+    database, tables = owner, BarrierTables()
+    with closing(owner.connect(autocommit=False)) as reader:
+        if "rights" in obstacle:
+            owner.run("create user clerk", "grant select, insert, update on ssg_barrier to clerk")
+            database = replace(owner, user="clerk")
+        else:
+            reader.cursor().execute("select * from ssg_barrier")
+        firsts = []
+        with closing(database.connect()) as db:
+            for order in ("do", "do", "undo", "undo"):
+                step = Step(_CLIENT, "a", 1, "r", order, tables=tables)
+                with step.barrier(db) as first:
+                    firsts.append(first)
+    assert firsts == [True, False, True, False]
+    (warning,) = caplog.messages
+    owner.run(warning.partition("run as its owner: ")[2], "select began, result from ssg_barrier")
+
+
+def test_a_resource_takes_the_connection_from_its_library(empty: Any, node: str) -> None:
+    """Each kind of `database` serves a saga and the check of a message, and is released."""
+    postgresql, mysql, file = empty("postgresql"), empty("mysql"), empty("sqlite")
+    engine = sqlalchemy.create_engine(mysql.url.replace(":", "+pymysql:", 1))
+    async_engine = create_async_engine(postgresql.url.replace(":", "+asyncpg:", 1))
+
+    def blocking(step: Step, _db: object) -> str:
+        return step.resource
+
+    async def awaiting(step: Step, _db: object) -> str:
+        return step.resource
+
+    async def main() -> None:
+        async with (
+            asyncpg.create_pool(postgresql.url, min_size=1, max_size=1) as pool,
+            ssgovern.connect(node, timeout=60) as registry,
+        ):
+            sources = [
+                (blocking, lambda: closing(file.connect())),
+                (blocking, postgresql.connect),
+                (blocking, mysql.connect),
+                (blocking, engine.connect),
+                (blocking, sessionmaker(engine)),
+                (awaiting, pool.acquire),
+                (awaiting, lambda: asyncpg.connect(postgresql.url)),
+                (awaiting, lambda: aiosqlite.connect(file.name)),
+                (awaiting, async_engine.connect),
+                (awaiting, lambda: AsyncSession(async_engine)),
+            ]
+            for number, (handler, connect) in enumerate(sources):
+                name = f"source-{number}"
+                registry.resource(name, database=connect).do(handler)
+                assert (await registry.saga(name, [(name, 1)])).results == {name: name}
+                await coordinator_of(registry).begin_steps(
+                    f"to {name}", [(name, b"1")], 0.01, check_resource=name
+                )
+            for number in range(len(sources)):
+                assert (await registry.transaction_outcome(f"to source-{number}", wait=60)).undone
+            assert pool.get_idle_size() == 1
+        assert engine.pool.checkedout() == async_engine.pool.checkedout() == 0
+        await async_engine.dispose()
+
+    asyncio.run(main())
+    engine.dispose()
 
 
 @pytest.mark.parametrize("kind", CREATE)
@@ -284,15 +415,18 @@ with ssgovern.blocking.connect(sys.argv[1], timeout=60) as registry:
     def obey(step):
         db = connections[step.json[0]]
         with step.barrier(db) as first:
-            if first:
-                with transaction.atomic(db.alias), db.cursor() as rows:
-                    rows.execute("insert into effects values (%s, %s)", [step.json[1], step.order])
-                if step.json[1] == "no":
-                    raise ssgovern.Refused("no")
+            with transaction.atomic(db.alias), db.cursor() as rows:
+                rows.execute("insert into effects values (%s, %s)", [step.json[1], step.order])
+            if first and step.json[1] == "no":
+                raise ssgovern.Refused("no")
 
     books = registry.resource("books")
     for declare in (books.do, books.undo, books.confirm, books.check):
         declare(obey)
+    plain = registry.resource("plain", database=lambda: connections["default"])
+    plain.do(lambda step, db: db.in_atomic_block)
+    assert registry.saga("plain", [("plain", 1)]).results == {"plain": True}
+    registry.clean_barrier(connections["default"], days=0)
     for alias in connections:
         steps = [("books", [alias, "saga"]), ("books", [alias, "no"])]
         assert registry.saga(alias, steps).undone

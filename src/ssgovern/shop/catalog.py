@@ -1,6 +1,7 @@
 """The products and their stock. Two versions run side by side: v2 lists one more product."""
 
 import os
+import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -21,22 +22,19 @@ PRODUCTS = [
 ]
 STOCK = 1_000_000
 registry = ssgovern.connect(client_name="catalog")
-stock = registry.resource("catalog.stock")
+stock = registry.resource("catalog.stock", database=lambda: database("catalog"))
 
 
 @stock.do
-def take(step: ssgovern.Step) -> None:
+def take(step: ssgovern.Step, db: sqlite3.Connection) -> None:
     taking = "update stock set items = items - 1 where product = ? and items > 0"
-    with database("catalog") as db, step.barrier(db) as first:
-        if first and not db.execute(taking, (step.json,)).rowcount:
-            raise ssgovern.Refused("sold out")
+    if not db.execute(taking, (step.json,)).rowcount:
+        raise ssgovern.Refused("sold out")
 
 
 @stock.undo
-def put_back(step: ssgovern.Step) -> None:
-    with database("catalog") as db, step.barrier(db) as first:
-        if first:
-            db.execute("update stock set items = items + 1 where product = ?", (step.json,))
+def put_back(step: ssgovern.Step, db: sqlite3.Connection) -> None:
+    db.execute("update stock set items = items + 1 where product = ?", (step.json,))
 
 
 async def products(_request: Request) -> Response:

@@ -6,6 +6,7 @@ It also keeps the bills, and refuses cards for more than $30.
 import itertools
 import logging
 import os
+import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -21,22 +22,18 @@ CARD_CENTS_MAX = 3000
 logger = logging.getLogger("payments")
 numbers = itertools.count(1)
 registry = ssgovern.connect(client_name="payments")
-bill = registry.resource("payments.bill")
+bill = registry.resource("payments.bill", database=lambda: database("payments"))
 
 
 @bill.do
-def write_bill(step: ssgovern.Step) -> None:
-    with database("payments") as db, step.barrier(db) as first:
-        if first:
-            db.execute("insert into bills values (?, ?, 0)", (step.transaction, step.json))
+def write_bill(step: ssgovern.Step, db: sqlite3.Connection) -> None:
+    db.execute("insert into bills values (?, ?, 0)", (step.transaction, step.json))
 
 
 @bill.undo
-def cancel_bill(step: ssgovern.Step) -> None:
+def cancel_bill(step: ssgovern.Step, db: sqlite3.Connection) -> None:
     """Cancel a bill, which also refunds it."""
-    with database("payments") as db, step.barrier(db) as first:
-        if first:
-            db.execute("delete from bills where id = ?", (step.transaction,))
+    db.execute("delete from bills where id = ?", (step.transaction,))
 
 
 def pay(request: Request) -> Response:

@@ -126,6 +126,10 @@ class NativeRequest(Generic[R]):
         """Return the services for which the caller has a right; None means all."""
         return self._connection.host.access.reach(self._connection.principal, action)
 
+    def allows(self, action: str, key: ServiceKey) -> bool:
+        """Whether the caller has the right `action` on `key`. Raises UnauthenticatedError."""
+        return self._connection.host.access.allows(self._connection.principal, action, key)
+
     def check(self, action: str, key: ServiceKey) -> None:
         """Raise unless the caller also has the right `action` on `key`."""
         self._connection.host.access.check(self._connection.principal, action, *key)

@@ -118,7 +118,7 @@ class Participants:
                 body = wire.pack("hbsh", *fields)
                 next(iter(serving)).send(wire.frame(FrameKind.ONE_WAY, 0, body))
 
-    async def _carry_out(self, order: pb.Order) -> tuple[pb.Result, str]:
+    async def _carry_out(self, order: pb.Order) -> pb.Answer:
         type_ = Type.CONFIRM if order.kind == pb.CONFIRM else Type.UNDO
         fields = order.id, order.number, _SEATA_MODES[order.mode], order.resource, order.payload
         body = wire.pack("hsqbsS", type_, *fields)
@@ -128,7 +128,14 @@ class Participants:
             # MySQL shows a prepared branch only to the connection that holds it.
             if answer.status not in _UNKNOWN_XA:
                 break
-        return result_of(order, answer, self._wall_ms())
+        result, reason = result_of(order, answer, self._wall_ms())
+        if result == pb.OK and answer.status == BranchStatus.CONFIRM_UNKNOWN_XA:
+            _logger.warning(
+                "transaction %s has committed, but %s does not know its XA branch %d: it was lost,"
+                " unless the log of %s shows its commit",
+                *(order.id, order.resource, order.number, order.application),
+            )
+        return pb.Answer(result=result, reason=reason)
 
     def _candidates(self, order: pb.Order) -> Iterable[Participant]:
         """Return the connection that joined, else its application's; for AT, else any."""

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.transactions.metrics
     import ssgovern.capabilities.transactions.native
     import ssgovern.capabilities.transactions.service
+    import ssgovern.capabilities.transactions.settings
     import ssgovern.capabilities.transactions.simulated
 
     here = ssgovern.capabilities.transactions
@@ -21,7 +22,7 @@ else:
     here = LazyModule(__name__)
 
 
-def _describe() -> Capability[here.service.TransactionService, None]:
+def _describe() -> Capability[here.service.TransactionService, here.settings.TransactionsSettings]:
     return Capability(
         "transactions",
         actions=(
@@ -36,6 +37,7 @@ def _describe() -> Capability[here.service.TransactionService, None]:
         },
         part=lambda: here.log.Transactions,
         service=lambda: here.service.TransactionService,
+        settings=lambda: here.settings.TransactionsSettings,
         run=lambda: here.service.run,
         operations=lambda: here.native.OPERATIONS,
         http=lambda: here.http.OPERATIONS,

@@ -12,7 +12,9 @@ class TransactionStatus(Body):
 
     id: str
     state: str = Field(description="open, committing, committed, undoing or undone")
-    cause: str = Field(description="what decided it: initiator, deadline, worker or operator")
+    cause: str = Field(
+        description="what decided it: initiator, deadline, worker, operator, or reused (its id)"
+    )
     reason: str = Field(description="why it is undone")
     stuck: bool
 
@@ -27,6 +29,10 @@ class UnfinishedTransaction(TransactionStatus):
     deadline_ms: int
     branch_count: int
     held: bool = Field(description="whether it was restored from a backup, and awaits a retry")
+    may_have_committed: bool = Field(
+        description="whether it is a saga that may have committed before: after the backup from"
+        " which it was restored, or in an earlier run of its id"
+    )
     problem: str = Field(description="why it makes no progress, if that is known")
     trace_id: str
 
@@ -41,6 +47,7 @@ class TransactionBranch(Body):
     application: str
     process: str
     payload: str = Field(description="as text; bytes that are not UTF-8 appear as \\xNN")
+    result: str = Field(description="what its `do` returned, as JSON; else empty")
     rows: list[str] = Field(description="the rows that it has locked")
     order: str = Field(description="the order that is due now: do, confirm or undo")
     failures: int = Field(description="how often that order has failed at the present primary")

@@ -1,8 +1,8 @@
 """The typed client of the coordinator's operations, for the SDK, the Seata port and operators.
 
 Each method retries through failovers for `timeout` seconds, to which its `wait_s` is added. After
-UnavailableError, DeadlineExceededError or any other error whose `retry` is not `NEVER`, the request
-may or may not have taken effect, and may be repeated.
+UnavailableError or DeadlineExceededError, the request may or may not have taken effect, and may be
+repeated.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from ssgovern.capabilities.transactions.ids import (
     shard_of_id,
 )
 from ssgovern.client.capability import CapabilityClient
+from ssgovern.errors import Retry, SsGovernError, in_doubt
 from ssgovern.model import ShardId
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -75,7 +76,7 @@ class Coordinator:
         """Begin a saga or, with `check_resource`, a message. A step is a resource and a payload.
 
         A known id returns that transaction's status, or raises RevisionConflictError if its steps
-        differ. Raises LimitExceededError as `begin` does.
+        differ; only a dropped message begins again. Raises LimitExceededError as `begin` does.
         """
         request = pb.BeginRequest(
             namespace=self.namespace,
@@ -87,6 +88,7 @@ class Coordinator:
             initiator=self.client.client_name,
             traceparent=traceparent,
             wait_ms=_wait_ms(wait_s),
+            knows_runs=True,
         )
         for resource, payload in steps:
             request.steps.add(resource=resource, payload=payload)
@@ -104,11 +106,13 @@ class Coordinator:
         application: str = "",
         process: str = "",
         wait_s: float = limits.LOCK_WAIT_MS / 1000,
+        will_report: bool = False,
     ) -> pb.JoinResponse:
         """Add a branch and lock its rows. The response has either a `number` or a `conflict`.
 
         Raises NotFoundError for an unknown xid, and RevisionConflictError, with the field `state`,
-        if the transaction is no longer open. Calling this again adds another branch.
+        if the transaction is no longer open. Calling this again adds another branch. With
+        `will_report`, the transaction cannot commit until the branch is reported as `tried`.
         """
         branch = pb.Branch(
             resource=resource,
@@ -120,15 +124,31 @@ class Coordinator:
             join_key=self.client.runtime.random_bytes(8),
         )
         wait_ms = _wait_ms(wait_s)
-        request = pb.JoinRequest(namespace=self.namespace, id=xid, branch=branch, wait_ms=wait_ms)
+        request = pb.JoinRequest(
+            namespace=self.namespace,
+            id=xid,
+            branch=branch,
+            wait_ms=wait_ms,
+            will_report=will_report,
+        )
         validation.check_size(request.ByteSize())
         return await self._about(xid, "join", request, pb.JoinResponse, wait_ms)
 
     async def report(
-        self, xid: str, number: int, resource: str, *, skip: bool, payload: bytes | None = None
+        self,
+        xid: str,
+        number: int,
+        resource: str,
+        *,
+        skip: bool = False,
+        payload: bytes | None = None,
+        tried: bytes | None = None,
+        failure: str = "",
     ) -> None:
-        """Replace a branch's payload, or `skip` its orders. Raises as `join` does, but only once
-        the transaction has ended.
+        """Replace a branch's payload, `skip` its orders, or end its phase one: with the result that
+        it has `tried`, or with a `failure` that rules out a commit.
+
+        Raises as `join` does, but only once the transaction has ended.
         """
         request = pb.ReportRequest(
             namespace=self.namespace,
@@ -137,12 +157,21 @@ class Coordinator:
             resource=resource,
             skip=skip,
             payload=payload,
+            tried=tried is not None,
+            result=tried,
+            failure=validation.short_reason(failure),
         )
         validation.check_payload(request.payload)
         await self._about(xid, "report", request, pb.Status)
 
     async def decide(
-        self, transaction_id: str, *, commit: bool, reason: str = "", wait_s: float = 0.0
+        self,
+        transaction_id: str,
+        *,
+        commit: bool,
+        reason: str = "",
+        wait_s: float = 0.0,
+        began_ms: int = 0,
     ) -> pb.Status:
         """Ask for a decision. The first one wins, so **read the state**, which may be `UNKNOWN`.
 
@@ -153,6 +182,7 @@ class Coordinator:
             id=transaction_id,
             commit=commit,
             reason=validation.short_reason(reason),
+            began_ms=began_ms,
             wait_ms=_wait_ms(wait_s),
         )
         return await self._about(transaction_id, "decide", request, pb.Status, request.wait_ms)
@@ -232,9 +262,15 @@ class Coordinator:
     ) -> M:
         """Send a request to the primary of a shard."""
         timeout_s = self._timeout_s + wait_ms / 1000
-        return await self.client.ask(
-            operation, request, answer, key=route_to(shard), repeatable=True, timeout=timeout_s
-        )
+        try:
+            return await self.client.ask(
+                operation, request, answer, key=route_to(shard), repeatable=True, timeout=timeout_s
+            )
+        except SsGovernError as error:
+            if error.retry is Retry.NEVER:
+                raise
+            # A node also sends these while a request waits, after its entry has committed.
+            raise in_doubt(error) from None
 
 
 def _wait_ms(wait_s: float) -> int:

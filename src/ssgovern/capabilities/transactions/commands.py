@@ -116,6 +116,8 @@ async def show(target: Target, /, id_: str) -> None:
         facts |= {"problem": one.problem, "pattern": one.pattern, "name": one.name}
         facts |= {"initiator": one.initiator, "began": _time(one.began_ms)}
         facts |= {"deadline": _time(one.deadline_ms), "trace": one.trace_id}
+        if one.may_have_committed:
+            facts["caution"] = Cell("it may have committed before: an abort takes that back", "bad")
     print_facts({name: value for name, value in facts.items() if value})
     for each in found.branches:
         click.echo()
@@ -129,6 +131,7 @@ async def show(target: Target, /, id_: str) -> None:
             "joined by": f"{each.application} {each.process}".strip(),
             "locks": ", ".join(each.rows[:10]) + f", … ({len(each.rows)})" * (len(each.rows) > 10),
             "payload": each.payload[:_PAYLOAD_CHARS_MAX] + "… (--json shows all)" * is_cut,
+            "result": each.result,
         }
         print_facts({name: value for name, value in facts.items() if value})
 
@@ -217,7 +220,8 @@ async def _retry_all(operator: TransactionOperator) -> tuple[int, int, bool]:
 async def abort(target: Target, /, id_: str) -> None:
     """Undo an open transaction. A commit is never reversed.
 
-    An aborted message is dropped, even if its initiator has committed.
+    An aborted message is dropped, even if its initiator has committed. A saga that was restored,
+    or that repeats a forgotten id, is undone in all its steps, even if it had committed.
     """
     await _intervene(target, id_, "abort")
 

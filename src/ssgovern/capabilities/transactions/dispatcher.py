@@ -3,12 +3,14 @@
 Pure. All state is soft: a new primary derives it again from its shards' transactions, so delivery
 is at least once. Invariant: each due order is in exactly one place. It is in a queue, or leased to
 a worker, or paused after a failure.
+
+`DO` orders have queues and slots of their own, so that steps that hang delay no `UNDO`.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from ssgovern.capabilities.transactions import limits, progress
@@ -19,7 +21,7 @@ WorkerId = tuple[bytes, int]
 """The id of a worker's session, and its number there."""
 _Route = tuple[str, str, str, str]
 """Workers that may get an order: a namespace, a resource, and a level with its name."""
-_PROCESS, _APPLICATION, _ANY = "process", "application", "any"
+_PROCESS, _APPLICATION, _ANY, _STEPS = "process", "application", "any", "steps"
 
 
 class _Order:
@@ -39,7 +41,7 @@ class _Order:
 
 
 class _Worker:
-    __slots__ = ("id", "leases", "offers", "room", "routes")
+    __slots__ = ("id", "leases", "offers", "room", "routes", "taken", "terms")
 
     def __init__(self, worker_id: WorkerId) -> None:
         self.id = worker_id
@@ -48,6 +50,19 @@ class _Worker:
         self.room = 0
         """How many orders its waiting request accepts; 0 if no request waits."""
         self.leases: dict[_Order, None] = {}
+        self.terms: dict[str, tuple[int, int]] = {}
+        """The slots and the lease time of each resource whose offer names either."""
+        self.taken: dict[tuple[str, bool], int] = {}
+        """The slots in use when its waiting request was sent, by resource and for `DO` or not."""
+
+    def room_for(self, route: _Route) -> int:
+        slots, _ = self.terms.get(route[1], (0, 0))
+        if not slots:
+            return self.room
+        return max(min(self.room, slots - self.taken.get(_slots_of(route), 0)), 0)
+
+    def lease_ms(self, resource: str) -> int:
+        return self.terms.get(resource, (0, 0))[1] or limits.ORDER_LEASE_MS
 
 
 class Dispatcher:
@@ -127,16 +142,18 @@ class Dispatcher:
         routes = (each for each in self._serving if each[0] == namespace)
         return Counter(resource for _, resource, level, _ in routes if level == _PROCESS)
 
-    def on_offers(self, worker_id: WorkerId, encoded: bytes, offers: Iterable[pb.Offer]) -> None:
+    def on_offers(self, worker_id: WorkerId, encoded: bytes, offers: Sequence[pb.Offer]) -> None:
         """Set what a worker serves. A new offer ends the pauses of its resource's orders."""
         worker = self._workers.setdefault(worker_id, _Worker(worker_id))
         worker.offers = encoded
+        worker.terms = {e.resource: (e.slots, e.lease_ms) for e in offers if e.slots or e.lease_ms}
         self._set_routes(worker, {route: None for each in offers for route in _routes_of(each)})
 
-    def on_poll(self, worker_id: WorkerId, room: int) -> None:
+    def on_poll(self, worker_id: WorkerId, room: int, taken: Iterable[pb.Taken]) -> None:
         """Note that a worker waits for orders."""
         worker = self._workers[worker_id]
         worker.room = room
+        worker.taken = {(each.resource, each.is_do): each.count for each in taken}
         self._absences.cancel(worker)
 
     def on_poll_ended(self, worker_id: WorkerId, now_ms: float) -> None:
@@ -153,9 +170,13 @@ class Dispatcher:
             self._enqueue(order)
 
     def on_failed(self, worker_id: WorkerId, key: str, answer: pb.Answer, now_ms: float) -> None:
-        """Pause an order whose worker asks for a retry."""
+        """Pause an order whose worker asks for a retry; queue one that it has not started."""
         order = self._orders.get(key, {}).get((answer.kind, answer.number))
-        if order is not None and order.worker is not None and order.worker.id == worker_id:
+        if order is None or order.worker is None or order.worker.id != worker_id:
+            return
+        if answer.is_busy:
+            self._enqueue(order)
+        else:
             self._pause(order, answer.reason, now_ms)
 
     def take_deliveries(self, now_ms: float) -> dict[WorkerId, bytes]:
@@ -163,14 +184,15 @@ class Dispatcher:
         given: dict[_Worker, bytearray] = {}
         for route, queue in list(self._queues.items()):
             workers = self._serving[route]
-            waiting = [each for each in workers if each.room]
+            waiting = [each for each in workers if each.room and each.room_for(route)]
             for index, worker in enumerate(waiting):
                 if not queue:
                     break
                 share = -(-len(queue) // (len(waiting) - index))
                 response = given.setdefault(worker, bytearray())
-                for order in list(islice(queue, min(share, worker.room))):
+                for order in list(islice(queue, min(share, worker.room_for(route)))):
                     self._lease(order, worker, now_ms)
+                    worker.taken[_slots_of(route)] = worker.taken.get(_slots_of(route), 0) + 1
                     response += order.encoded
                     worker.room = worker.room - 1 if len(response) < limits.TAKE_BYTES_MAX else 0
                     if not worker.room:
@@ -192,7 +214,8 @@ class Dispatcher:
             if order.worker is None:
                 self._enqueue(order)
             else:
-                self._pause(order, f"no answer in {limits.ORDER_LEASE_MS // 1000} s", now_ms)
+                lease_ms = order.worker.lease_ms(order.routes[0][1])
+                self._pause(order, f"no answer in {lease_ms / 1000:g} s", now_ms)
 
     def _remove(self, worker: _Worker) -> None:
         self._absences.cancel(worker)
@@ -233,7 +256,7 @@ class Dispatcher:
         self._withdraw(order)
         order.worker, order.place = worker, worker.leases
         order.place[order] = None
-        self._repeats.set(order, now_ms + limits.ORDER_LEASE_MS)
+        self._repeats.set(order, now_ms + worker.lease_ms(order.routes[0][1]))
         self.sent += 1
 
     def _pause(self, order: _Order, error: str, now_ms: float) -> None:
@@ -278,12 +301,19 @@ def _routes_of(offer: pb.Offer) -> Iterable[_Route]:
     yield offer.namespace, offer.resource, _APPLICATION, offer.application
     if offer.application:
         yield offer.namespace, offer.resource, _ANY, ""
+    else:
+        yield offer.namespace, offer.resource, _STEPS, ""
+
+
+def _slots_of(route: _Route) -> tuple[str, bool]:
+    return route[1], route[2] == _STEPS
 
 
 def _order_of(transaction: pb.Transaction, kind: pb.OrderKind, branch: pb.Branch) -> _Order:
     namespace, resource, mode = transaction.namespace, branch.resource, branch.mode
     application, process = branch.application, branch.process
-    routes: tuple[_Route, ...] = ((namespace, resource, _APPLICATION, application),)
+    level = _STEPS if kind == pb.DO else _APPLICATION
+    routes: tuple[_Route, ...] = ((namespace, resource, level, application),)
     if process:
         routes = ((namespace, resource, _PROCESS, f"{application} {process}"), *routes)
     if mode == pb.AT and application:
@@ -303,5 +333,10 @@ def _order_of(transaction: pb.Transaction, kind: pb.OrderKind, branch: pb.Branch
         deadline_ms=transaction.deadline_ms,
         traceparent=transaction.traceparent,
         name=transaction.name,
+        checksum=transaction.checksum,
+        overruled=transaction.overruled,
+        scoped_keys=transaction.scoped_keys,
+        result=branch.result,
+        results=progress.results_of(transaction),
     )
     return _Order(response.SerializeToString(), routes)

@@ -8,12 +8,14 @@ locks of that domain, and the lowest byte of its number names that shard.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 from itertools import count
 from zlib import crc32
 
 from ssgovern.model import SHARDS, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 TRANSACTIONS = "transactions"
 DEFAULT_DOMAIN = "default"
@@ -34,6 +36,14 @@ def is_xid(transaction_id: str) -> bool:
 def key_of(namespace: str, transaction_id: str) -> str:
     """Return the key of a transaction in its shard. A namespace never contains a space."""
     return f"{namespace} {transaction_id}"
+
+
+def checksum_of(check_resource: str, steps: Iterable[pb.Step]) -> int:
+    """Return the number that tells a repeat of an id from its use for other steps."""
+    checksum = crc32(check_resource.encode())
+    for step in steps:
+        checksum = crc32(step.SerializeToString(), checksum)
+    return checksum
 
 
 def shard_of_id(namespace: str, transaction_id: str) -> ShardId:

@@ -5,11 +5,15 @@ BRANCHES_MAX = 1_000
 TRANSACTION_BYTES_MAX = 4 << 20
 """A transaction with all its payloads and locks."""
 ENDED_IDS_MAX = 10_000
-"""About this many outcomes of sagas and messages are kept in each shard."""
+"""Entries of version 0 keep about this many outcomes of sagas and messages in each shard."""
 ENDED_REASONS_MAX = 100
+ENDED_RESULTS_BYTES_MAX = 256 << 10
+ENDED_RESULTS_OVERHEAD_BYTES = 200
+"""What the results of one ended transaction cost in memory, besides their encoding."""
 
 STEPS_MAX = 100
 PAYLOAD_BYTES_MAX = 64 << 10
+RESULT_BYTES_MAX = 1 << 10
 REQUEST_BYTES_MAX = 900 << 10
 """A request that becomes a log entry must fit into a frame and into a record of the WAL."""
 ID_BYTES_MAX = 128
@@ -27,13 +31,13 @@ NODE_UNFINISHED_BYTES_MAX = 512 << 20
 
 XID_KEPT_MS = 300_000
 """Seata's clients repeat a commit for up to 150 s."""
-ID_KEPT_MS = 3_600_000
 FORGET_EVERY_MS = 30_000
+WARN_OF_FORGETTING_EVERY_MS = 3_600_000
 
 WAIT_MS_MAX = 30_000
 LOCK_WAIT_MS = 100
 ORDER_LEASE_MS = 15_000
-"""How long one worker has an order before it is repeated."""
+"""How long one worker has an order before it is repeated, unless its offer names a time."""
 PAUSE_MS_MIN = 1_000
 PAUSE_MS_MAX = 60_000
 STUCK_AFTER_MS = 300_000
@@ -41,6 +45,7 @@ WORKER_ABSENT_MS = 3_000
 """A worker that has not asked for orders for this long is no longer waited for."""
 WORKERS_PER_SESSION_MAX = 64
 OFFERS_MAX = 20_000
+SLOTS_MAX = 1_000
 ORDERS_PER_TAKE_MAX = 256
 TAKE_BYTES_MAX = 1 << 20
 ANSWERS_MAX = 256

@@ -2,18 +2,18 @@
 
 Pure. Unfinished transactions are stored encoded, which keeps them small and lets a snapshot copy
 references. Invariants (`validate`): `locks` lists exactly the rows of the stored branches, each
-with one holder; an unfinished transaction is never dropped.
+with one holder; an unfinished transaction is never dropped; an entry of version 0 has the effect
+that it has on a node that knows no other.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
-from zlib import crc32
 
 from ssgovern.capabilities.transactions import limits, progress
-from ssgovern.capabilities.transactions.ids import NUMBER_STEP, is_xid, key_of
-from ssgovern.capabilities.transactions.outcomes import KeptOutcome, Outcomes
+from ssgovern.capabilities.transactions.ids import NUMBER_STEP, checksum_of, is_xid, key_of
+from ssgovern.capabilities.transactions.outcomes import KeptOutcome, KeptResults, Outcomes
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -43,7 +43,10 @@ class Transactions(Part):
         """For each namespace and resource, the id of each locked row's holder."""
         self.ended_xids, self.ended_ids = Outcomes(), Outcomes()
         self._reasons: dict[str, str] = {}
+        self._results = KeptResults()
         self._last_number = 0
+        self._version = 0
+        """The version of the entry that is being applied."""
         self.on_change: Callable[[str, pb.Transaction], None] | None = None
         """Set on the primary. It is called during `apply`, so it must only take note."""
 
@@ -65,6 +68,7 @@ class Transactions(Part):
         kept = (self.ended_xids if is_xid(transaction_id) else self.ended_ids).find(key)
         if kept is not None:
             kept.status.id, kept.status.reason = transaction_id, self._reasons.get(key, "")
+            kept.status.results.extend(self._results.find(key))
         return kept
 
     def conflict(
@@ -82,6 +86,7 @@ class Transactions(Part):
 
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         entry = pb.Entry.FromString(body)
+        self._version = entry.version
         try:
             match entry.WhichOneof("change"):
                 case "begin":
@@ -110,8 +115,9 @@ class Transactions(Part):
         is_joined = begin.pattern == pb.JOINED
         transaction_id = f"{begin.address}:{self._number(number_min)}" if is_joined else begin.id
         key = key_of(begin.namespace, transaction_id)
-        checksum = 0 if is_joined else _checksum(begin)
-        if not is_joined and (known := self._known(key, transaction_id)) is not None:
+        checksum = 0 if is_joined else checksum_of(begin.check_resource, begin.steps)
+        known = None if is_joined else self._known(key, transaction_id)
+        if known is not None and not (self._version and _frees_its_id(known, begin, checksum)):
             if known.checksum != checksum:
                 raise RevisionConflictError(
                     f"transaction {transaction_id!r} exists with other steps: repeat it with the"
@@ -134,10 +140,13 @@ class Transactions(Part):
             traceparent=begin.traceparent,
             domain=begin.domain,
         )
+        if self._version:
+            transaction.owner, transaction.scoped_keys = begin.owner, begin.knows_runs
+            transaction.resent = known is not None and begin.pattern == pb.MESSAGE
         for number, step in enumerate(begin.steps, 1):
             transaction.branches.add(number=number, resource=step.resource, payload=step.payload)
         self._store(key, transaction)
-        return pb.Status(id=transaction_id, state=pb.OPEN)
+        return progress.status_of(transaction)
 
     def _join(self, join: pb.JoinRequest, number_min: int, time_ms: int) -> pb.JoinResponse:
         namespace, transaction_id, branch = join.namespace, join.id, join.branch
@@ -155,6 +164,8 @@ class Transactions(Part):
             raise _too_large(transaction_id)
         self._check_growth(key, transaction_id, branch.ByteSize())
         branch.number = self._number(number_min)
+        if self._version:
+            branch.trying = join.will_report
         transaction.branches.append(branch)
         transaction.changed_ms = time_ms
         self._lock(namespace, transaction_id, branch)
@@ -170,6 +181,8 @@ class Transactions(Part):
                 branch.payload = report.payload
             if report.skip:
                 branch.state = pb.BRANCH_SKIPPED
+            if self._version:
+                progress.report(transaction, branch, report)
             self._advance(key, transaction, time_ms)
         return progress.status_of(transaction)
 
@@ -178,11 +191,20 @@ class Transactions(Part):
         transaction = self.find(key)
         if transaction is None or transaction.state != pb.OPEN:
             return self.status(decide.namespace, decide.id)
+        is_by_initiator = self._version and decide.cause == pb.INITIATOR
+        if is_by_initiator and not progress.is_about(transaction, decide.began_ms):
+            return progress.status_of(transaction)
         _check_not_held(transaction)
         if transaction.pattern == pb.SAGA and decide.commit:
             raise InvalidArgumentError("a saga commits when its last step has run", field="commit")
         if transaction.pattern == pb.MESSAGE and decide.cause == pb.DEADLINE:
             transaction.checking = True
+        elif (
+            is_by_initiator
+            and decide.commit
+            and (why := progress.why_it_cannot_commit(transaction))
+        ):
+            progress.decide(transaction, commit=False, cause=pb.WORKER, reason=why)
         else:
             progress.decide(
                 transaction, commit=decide.commit, cause=decide.cause, reason=decide.reason
@@ -203,30 +225,40 @@ class Transactions(Part):
             has_changed = False
             # An answer to an order that is no longer due is a repeat, or came too late.
             for kind, branch in progress.due(transaction):
-                if (answer := answers.get((kind, branch.number, branch.resource))) is not None:
-                    progress.record(transaction, branch, answer)
-                    has_changed = True
+                answer = answers.get((kind, branch.number, branch.resource))
+                if answer is None:
+                    continue
+                # A step's answer need not name the run, since a dropped message has had no step.
+                has_run = self._version and (answer.began_ms or kind == pb.CHECK)
+                if has_run and not progress.is_about(transaction, answer.began_ms):
+                    continue
+                progress.record(transaction, branch, answer, version=self._version)
+                has_changed = True
             if has_changed:
                 self._advance(key, transaction, time_ms)
 
     def _intervene(self, request: pb.InterveneRequest, time_ms: int) -> pb.Status:
         key, transaction = self._unfinished(request.namespace, request.id)
+        has_choice = transaction.state == pb.OPEN or transaction.repeated
         if request.action == request.RETRY:
             if transaction.held and transaction.pattern == pb.SAGA:
-                # It may have committed since the backup. Running it again finds that out.
+                # Only a primary of an older release applies this deadline.
                 timeout_ms = transaction.deadline_ms - transaction.began_ms
                 transaction.deadline_ms = time_ms + min(timeout_ms, limits.TIMEOUT_MS_MAX)
             transaction.held = False
             for branch in transaction.branches:
                 branch.failure = ""
         elif request.action == request.SETTLE:
-            for branch in _to_settle(transaction, request.number):
+            for branch in _to_settle(transaction, request.number, self._version):
                 branch.state = pb.BRANCH_SETTLED
         elif transaction.state == pb.OPEN:
             reason = "aborted by an operator"
             progress.decide(transaction, commit=False, cause=pb.OPERATOR, reason=reason)
         elif transaction.state == pb.COMMITTING:
             raise _too_late(request.id, transaction.state)
+        is_abort = self._version and request.action == request.ABORT
+        if is_abort and has_choice and progress.may_have_committed(transaction):
+            progress.overrule(transaction)
         self._advance(key, transaction, time_ms)
         return progress.status_of(transaction)
 
@@ -239,7 +271,8 @@ class Transactions(Part):
 
     def _forget(self, forget: pb.Forget) -> None:
         self.ended_xids.forget(forget.xids_before_ms)
-        self.ended_ids.forget(forget.ids_before_ms)
+        self.ended_ids.forget(forget.ids_before_ms, forget.ids_max if self._version else 0)
+        self._results.forget(forget.ids_before_ms)
         self._reasons = {
             key: reason
             for key, reason in self._reasons.items()
@@ -277,7 +310,11 @@ class Transactions(Part):
                 self._unlock(transaction)
             self.ended_xids.add(key, transaction)
         else:
-            self.ended_ids.add(key, transaction, limits.ENDED_IDS_MAX)
+            self.ended_ids.add(key, transaction, 0 if self._version else limits.ENDED_IDS_MAX)
+            self._results.drop(key)
+            if results := progress.results_of(transaction):
+                ended = pb.EndedResults(key=key, ended_ms=time_ms, results=results)
+                self._results.add(key, ended.SerializeToString())
         self._reasons.pop(key, None)
         if transaction.reason:
             self._reasons[key] = transaction.reason
@@ -327,6 +364,7 @@ class Transactions(Part):
             tuple(self.ended_xids.packed()),
             tuple(self.ended_ids.packed()),
             tuple(self._reasons.items()),
+            self._results.packed(),
         )
 
     def restore(self, piece: bytes) -> None:
@@ -341,6 +379,8 @@ class Transactions(Part):
         self.ended_xids.restore(saved.ended_xids)
         self.ended_ids.restore(saved.ended_ids)
         self._reasons.update((each.key, each.text) for each in saved.reasons)
+        for encoded in saved.results:
+            self._results.add(pb.EndedResults.FromString(encoded).key, encoded)
 
     def on_backup_restored(self) -> int:
         for key, encoded in list(self.unfinished.items()):
@@ -373,6 +413,7 @@ class FrozenTransactions(NamedTuple):
     ended_xids: tuple[bytes, ...]
     ended_ids: tuple[bytes, ...]
     reasons: tuple[tuple[str, str], ...]
+    results: tuple[bytes, ...]
 
     def pieces(self) -> Iterator[bytes]:
         """Yield the encoded snapshot; nothing if no entry has left a trace."""
@@ -388,6 +429,8 @@ class FrozenTransactions(NamedTuple):
             yield last
         yield from (encode(pb.Piece(ended_xids=each)) for each in self.ended_xids)
         yield from (encode(pb.Piece(ended_ids=each)) for each in self.ended_ids)
+        if self.results:
+            yield encode(pb.Piece(results=self.results))
 
     def in_order(self) -> FrozenTransactions:
         """Return this view: everything in it has the order of the log."""
@@ -407,11 +450,15 @@ def _with(response: pb.Status | pb.JoinResponse) -> Outcome:
     return Outcome(encoded=response.SerializeToString())
 
 
-def _checksum(begin: pb.BeginRequest) -> int:
-    checksum = crc32(begin.check_resource.encode())
-    for step in begin.steps:
-        checksum = crc32(step.SerializeToString(), checksum)
-    return checksum
+def _frees_its_id(known: KeptOutcome, begin: pb.BeginRequest, checksum: int) -> bool:
+    """Whether an ended transaction has changed nothing that `begin` could repeat."""
+    status = known.status
+    if status.state != pb.UNDONE:
+        return False
+    if status.cause == pb.REUSED:
+        # The id belongs to a forgotten run, whose steps only the barriers know.
+        return known.checksum != checksum
+    return begin.knows_runs and begin.pattern == pb.MESSAGE and known.is_dropped_message
 
 
 def _branch(transaction: pb.Transaction, number: int, resource: str = "") -> pb.Branch:
@@ -421,8 +468,8 @@ def _branch(transaction: pb.Transaction, number: int, resource: str = "") -> pb.
     raise NotFoundError(f"transaction {transaction.id!r} has no branch {number}", branch=number)
 
 
-def _to_settle(transaction: pb.Transaction, number: int) -> list[pb.Branch]:
-    if transaction.state == pb.OPEN:
+def _to_settle(transaction: pb.Transaction, number: int, version: int) -> list[pb.Branch]:
+    if transaction.state == pb.OPEN and not (version and progress.may_have_committed(transaction)):
         raise RevisionConflictError(
             f"transaction {transaction.id!r} is still open: abort it first, or wait for its"
             " decision",
@@ -471,7 +518,8 @@ def _describe(entry: pb.Entry) -> Described:
         case "join":
             story = f"joined by {change.branch.resource}, with {len(change.branch.rows)} locks"
         case "report":
-            story = f"branch {change.number} reported{' as needing no order' * change.skip}"
+            story = f"branch {change.number} reported"
+            story += " as failed" if change.failure else " as needing no order" * change.skip
         case "decide":
             cause = pb.Cause.Name(change.cause).lower()
             story = f"{'commit' if change.commit else 'undo'} asked for by the {cause}"

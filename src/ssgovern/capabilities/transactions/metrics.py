@@ -34,6 +34,16 @@ def families(service: TransactionService) -> Iterator[Metric]:
         "Locked rows in the shards led here",
         sum(len(each) for part in parts for each in part.locks.values()),
     )
+    yield GaugeMetricFamily(
+        "ssgovern_transactions_ids",
+        "Ids of ended sagas and messages that the shards led here remember",
+        sum(len(each.ended_ids) for each in parts),
+    )
+    yield CounterMetricFamily(
+        "ssgovern_transactions_ids_forgotten_early",
+        "Ids that were forgotten before their time, because of transactions.ids_max",
+        service.forgotten_early,
+    )
     yield CounterMetricFamily(
         "ssgovern_transactions_orders", "Orders sent to workers", service.dispatcher.sent
     )

@@ -1,7 +1,7 @@
 """The native operations of transactions, and the rights that they need.
 
-`transactions-serve` is granted by resource; the other rights are granted for a whole namespace.
-Every operation may be repeated.
+`transactions-serve` and `transactions-begin` (see `rights`) are granted by resource; the other
+rights are granted for a whole namespace. Every operation may be repeated.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from ssgovern.capabilities.transactions.ids import (
     shard_of_domain,
     shard_of_id,
 )
+from ssgovern.capabilities.transactions.rights import InitiatorRights
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
@@ -30,6 +31,8 @@ from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _Waiting = pb.BeginRequest | pb.DecideRequest | pb.StatusRequest
+_Visible = Callable[[pb.Status], pb.Status]
+"""Removes from a status what its receiver may not read."""
 
 
 class _Then:
@@ -59,23 +62,37 @@ def _until_ms(call: NativeRequest[Any]) -> float:
     return call.now_ms + min(wait_ms, limits.WAIT_MS_MAX)
 
 
-def _propose(call: NativeRequest[Any], shard: ShardId, entry: pb.Entry, *, waits: bool) -> None:
-    """Answer with the entry's result or, if the caller waits, with the later status."""
+def _propose(
+    call: NativeRequest[Any], shard: ShardId, entry: pb.Entry, visible: _Visible, *, waits: bool
+) -> None:
+    """Answer with the status after the entry or, if the caller waits, with the later one."""
     service: TransactionService = call.service
-    then: Callable[[bytes], None] = call.release
-    if waits:
-        then = partial(_await_effect, call, shard, _until_ms(call))
+    until_ms = _until_ms(call) if waits else 0.0
+
+    def then(encoded: bytes) -> None:
+        if waits:
+            _await_effect(call, shard, until_ms, visible)
+        else:
+            call.release(visible(pb.Status.FromString(encoded)))
+
     call.hold()
     _attempt(call, partial(service.propose, shard, entry, _Then(call, then)))
 
 
-def _await_effect(call: NativeRequest[Any], shard: ShardId, until_ms: float, _: bytes) -> None:
+def _without_results(status: pb.Status) -> pb.Status:
+    status.ClearField("results")
+    return status
+
+
+def _await_effect(
+    call: NativeRequest[Any], shard: ShardId, until_ms: float, visible: _Visible
+) -> None:
     service: TransactionService = call.service
     request: _Waiting = call.request
     key = key_of(request.namespace, request.id)
 
     def answer() -> None:
-        call.release(service.part(shard).status(request.namespace, request.id))
+        call.release(visible(service.part(shard).status(request.namespace, request.id)))
 
     transaction = service.part(shard).find(key)
     if transaction is None or progress.has_taken_effect(transaction):
@@ -90,7 +107,9 @@ def _await_effect(call: NativeRequest[Any], shard: ShardId, until_ms: float, _: 
 def _begin(call: NativeRequest[pb.BeginRequest]) -> None:
     service: TransactionService = call.service
     begin = call.request
+    rights = InitiatorRights(call)
     validation.check_begin(begin)
+    rights.check_begin(begin, can_store_owner=service.entry_version > 0)
     entry = pb.Entry(begin=begin)
     if is_joined := begin.pattern == pb.JOINED:
         shard = shard_of_domain(begin.namespace, begin.domain)
@@ -104,29 +123,41 @@ def _begin(call: NativeRequest[pb.BeginRequest]) -> None:
         # A repeat adds nothing, and its sender must not conclude that the saga never began.
         if is_joined or not part.status(begin.namespace, begin.id).state:
             raise
-    _propose(call, shard, entry, waits=begin.wait_ms > 0 and not is_joined)
+    _propose(call, shard, entry, rights.visible, waits=begin.wait_ms > 0 and not is_joined)
 
 
 def _decide(call: NativeRequest[pb.DecideRequest]) -> None:
-    decide = call.request
+    service: TransactionService = call.service
+    decide, rights = call.request, InitiatorRights(call)
     validation.check_id(decide.namespace, decide.id)
     decide.cause, decide.reason = pb.INITIATOR, validation.short_reason(decide.reason)
     shard = shard_of_id(decide.namespace, decide.id)
-    _propose(call, shard, pb.Entry(decide=decide), waits=decide.wait_ms > 0)
+    if rights.is_limited:
+        part = service.part(shard)
+        transaction = part.find(key_of(decide.namespace, decide.id))
+        if transaction is None:
+            # An entry could meet a transaction that begins meanwhile, and has not been checked.
+            call.reply(rights.visible(part.status(decide.namespace, decide.id)))
+            return
+        rights.check_decide(transaction, commit=decide.commit)
+    _propose(call, shard, pb.Entry(decide=decide), rights.visible, waits=decide.wait_ms > 0)
 
 
 def _status(call: NativeRequest[pb.StatusRequest]) -> None:
     service: TransactionService = call.service
     request = call.request
     validation.check_id(request.namespace, request.id)
-    right = SERVE if request.resource else BEGIN
-    call.check(right, ServiceKey(request.namespace, DEFAULT_GROUP, request.resource or "*"))
+    visible: _Visible = _without_results
+    if request.resource:
+        call.check(SERVE, ServiceKey(request.namespace, DEFAULT_GROUP, request.resource))
+    else:
+        visible = InitiatorRights(call).visible
     shard = shard_of_id(request.namespace, request.id)
     if request.wait_ms:
         call.hold()
-        _attempt(call, partial(_await_effect, call, shard, _until_ms(call), b""))
+        _attempt(call, partial(_await_effect, call, shard, _until_ms(call), visible))
     else:
-        call.reply(service.part(shard).status(request.namespace, request.id))
+        call.reply(visible(service.part(shard).status(request.namespace, request.id)))
 
 
 # --- participants ------------------------------------------------------------------------------
@@ -188,7 +219,10 @@ def _report(call: NativeRequest[pb.ReportRequest]) -> None:
     validation.check_xid(report.namespace, report.id)
     validation.check_resource(report.resource)
     validation.check_payload(report.payload)
-    _propose(call, shard_of_id(report.namespace, report.id), pb.Entry(report=report), waits=False)
+    validation.check_result(report.result)
+    report.failure = validation.short_reason(report.failure)
+    shard = shard_of_id(report.namespace, report.id)
+    _propose(call, shard, pb.Entry(report=report), _without_results, waits=False)
 
 
 def _check_locks(call: NativeRequest[pb.CheckLocksRequest]) -> None:
@@ -214,6 +248,8 @@ def _take(call: NativeRequest[pb.TakeRequest]) -> None:
         service.remove_worker(worker)
         call.reply(pb.TakeResponse())
         return
+    if len(request.taken) > 2 * limits.OFFERS_MAX:
+        raise _too_many_offers()
     is_new = service.dispatcher.offers_of(worker) != encoded
     # Rights may have changed, even if the offers have not.
     offers = _offers(call) if is_new or call.reach_of(SERVE) is not None else []
@@ -226,12 +262,16 @@ def _take(call: NativeRequest[pb.TakeRequest]) -> None:
     service.poll(call, worker, room, min(request.wait_ms, limits.WAIT_MS_MAX))
 
 
+def _too_many_offers() -> LimitExceededError:
+    return LimitExceededError(
+        f"a worker has at most {limits.OFFERS_MAX} offers", limit=limits.OFFERS_MAX
+    )
+
+
 def _offers(call: NativeRequest[pb.TakeRequest]) -> list[pb.Offer]:
     offers = decode(pb.Offers, call.request.offers).offers
     if len(offers) > limits.OFFERS_MAX:
-        raise LimitExceededError(
-            f"a worker has at most {limits.OFFERS_MAX} offers", limit=limits.OFFERS_MAX
-        )
+        raise _too_many_offers()
     for offer in offers:
         check_name("namespace", offer.namespace)
         validation.check_resource(offer.resource)
@@ -253,6 +293,7 @@ def _finish(call: NativeRequest[pb.FinishRequest]) -> None:
     entries: dict[ShardId, pb.Entry] = {}
     for answer in answers:
         result = answer.result
+        validation.check_result(answer.value)
         if result != pb.OK:
             answer.reason = validation.short_reason(answer.reason)
         if result in (pb.OK, pb.REFUSED) or (result == pb.NEVER and answer.kind != pb.CHECK):
@@ -284,8 +325,8 @@ def _resource(
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "begin": NativeOperation(pb.BeginRequest, _begin, BEGIN, _namespace),
-    "decide": NativeOperation(pb.DecideRequest, _decide, BEGIN, _namespace),
+    "begin": NativeOperation(pb.BeginRequest, _begin, BEGIN),
+    "decide": NativeOperation(pb.DecideRequest, _decide, BEGIN),
     "status": NativeOperation(pb.StatusRequest, _status, ""),
     "join": NativeOperation(pb.JoinRequest, _join, SERVE, _resource),
     "report": NativeOperation(pb.ReportRequest, _report, SERVE, _resource),

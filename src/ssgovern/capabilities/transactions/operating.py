@@ -97,8 +97,8 @@ class TransactionOperator:
         """Return a transaction with its branches."""
         seen = await self._coordinator.show(transaction_id)
         transaction, due = seen.transaction, {each.number: each for each in seen.due}
-        is_decided = transaction.state != pb.OPEN
-        left = {each.number for each in progress.remaining(transaction) if is_decided}
+        can_settle = transaction.state != pb.OPEN or progress.may_have_committed(transaction)
+        left = {each.number for each in progress.remaining(transaction) if can_settle}
         return bodies.TransactionDetail(
             status=_status(seen.status),
             unfinished=_unfinished(seen) if seen.HasField("transaction") else None,
@@ -147,6 +147,7 @@ def _unfinished(seen: pb.Seen) -> bodies.UnfinishedTransaction:
         deadline_ms=transaction.deadline_ms,
         branch_count=seen.branches,
         held=transaction.held,
+        may_have_committed=progress.may_have_committed(transaction),
         problem=seen.obstacle or transaction.stuck,
         trace_id=transaction.traceparent[3:35],
     )
@@ -166,6 +167,7 @@ def _branch(
         application=branch.application,
         process=branch.process,
         payload=branch.payload.decode(errors="backslashreplace"),
+        result=branch.result.decode(errors="backslashreplace"),
         rows=list(branch.rows),
         order="" if due is None else pb.OrderKind.Name(due.kind).lower(),
         failures=0 if due is None else due.failures,

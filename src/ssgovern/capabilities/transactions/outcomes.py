@@ -1,4 +1,4 @@
-"""The outcomes of ended transactions, in 20 bytes each. Pure.
+"""The outcomes of ended transactions, in 20 bytes each, and the newest results. Pure.
 
 Records are appended to one of 64 buckets, chosen by a hash of the transaction's key, and found by
 searching that bucket for the hash. Invariant: each bucket is in the order of the log.
@@ -11,6 +11,7 @@ from hashlib import blake2b
 from struct import Struct
 from typing import NamedTuple, cast
 
+from ssgovern.capabilities.transactions import limits
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _BUCKETS = 64
@@ -24,6 +25,14 @@ class KeptOutcome(NamedTuple):
 
     status: pb.Status
     checksum: int
+
+    @property
+    def is_dropped_message(self) -> bool:
+        """Whether it was a message whose block has committed nothing."""
+        status = self.status
+        # A saga that a worker has undone names the step; an operator drops committed messages too.
+        is_checked = status.cause == pb.WORKER and not status.refused_step
+        return status.state == pb.UNDONE and (is_checked or status.cause == pb.INITIATOR)
 
 
 class Outcomes:
@@ -43,7 +52,7 @@ class Outcomes:
         bucket += _RECORD.pack(
             hashed, ended.changed_ms // 1000, ended.checksum, how, ended.refused_step
         )
-        if count_max and len(bucket) > (count_max // _BUCKETS + 1) * _SIZE:
+        if count_max and len(bucket) > _share_bytes(count_max):
             del bucket[:_SIZE]
 
     def find(self, key: str) -> KeptOutcome | None:
@@ -64,13 +73,25 @@ class Outcomes:
         """Whether `forget` would drop an outcome."""
         return any(_is_older(each, 0, before_ms) for each in self._buckets.values())
 
-    def forget(self, before_ms: int) -> None:
-        """Drop the outcomes of transactions that ended before a time."""
+    def excess(self, before_ms: int, count_max: int) -> tuple[int, int]:
+        """Return how many outcomes `forget` would drop only for `count_max`, and the latest end
+        among them in milliseconds.
+        """
+        count = latest_s = 0
+        if len(self) > count_max:
+            for bucket in self._buckets.values():
+                until = len(bucket) - _share_bytes(count_max)
+                if (early_bytes := until - _older_bytes(bucket, before_ms)) > 0:
+                    count += early_bytes // _SIZE
+                    latest_s = max(latest_s, _RECORD.unpack_from(bucket, until - _SIZE)[1])
+        return count, latest_s * 1000
+
+    def forget(self, before_ms: int, count_max: int = 0) -> None:
+        """Drop the outcomes that ended before a time, and the oldest beyond `count_max`."""
         for number, bucket in list(self._buckets.items()):
-            at = 0
-            while at < len(bucket) and _is_older(bucket, at, before_ms):
-                at += _SIZE
-            del bucket[:at]
+            del bucket[: _older_bytes(bucket, before_ms)]
+            if count_max:
+                del bucket[: -_share_bytes(count_max)]
             if not bucket:
                 del self._buckets[number]
 
@@ -82,6 +103,57 @@ class Outcomes:
         """Load one bucket."""
         if packed:
             self._buckets[packed[0] % _BUCKETS] = bytearray(packed)
+
+
+class KeptResults:
+    """The results of a shard's newest ended transactions, within a bound on their memory."""
+
+    def __init__(self) -> None:
+        self._encoded: dict[str, bytes] = {}
+        """Each an `EndedResults`, in the order of the log."""
+        self._size_bytes = 0
+
+    def add(self, key: str, encoded: bytes) -> None:
+        """Keep an encoded `EndedResults`."""
+        self.drop(key)
+        self._encoded[key] = encoded
+        self._size_bytes += len(encoded) + limits.ENDED_RESULTS_OVERHEAD_BYTES
+        while self._size_bytes > limits.ENDED_RESULTS_BYTES_MAX:
+            self.drop(next(iter(self._encoded)))
+
+    def drop(self, key: str) -> None:
+        """Forget a transaction's results, if any are kept."""
+        if (encoded := self._encoded.pop(key, None)) is not None:
+            self._size_bytes -= len(encoded) + limits.ENDED_RESULTS_OVERHEAD_BYTES
+
+    def find(self, key: str) -> list[pb.StepResult]:
+        """Return a transaction's results."""
+        encoded = self._encoded.get(key)
+        return [] if encoded is None else list(pb.EndedResults.FromString(encoded).results)
+
+    def forget(self, before_ms: int) -> None:
+        """Drop the results of transactions that ended before a time."""
+        while self._encoded:
+            oldest = pb.EndedResults.FromString(next(iter(self._encoded.values())))
+            if oldest.ended_ms >= before_ms:
+                return
+            self.drop(oldest.key)
+
+    def packed(self) -> tuple[bytes, ...]:
+        """Return each encoded `EndedResults`, the oldest first."""
+        return tuple(self._encoded.values())
+
+
+def _share_bytes(count_max: int) -> int:
+    return (count_max // _BUCKETS + 1) * _SIZE
+
+
+def _older_bytes(bucket: bytearray, before_ms: int) -> int:
+    # Not a binary search, because the clocks of successive primaries differ.
+    at = 0
+    while at < len(bucket) and _is_older(bucket, at, before_ms):
+        at += _SIZE
+    return at
 
 
 def _hash(key: str) -> bytes:

@@ -1,10 +1,14 @@
 """How one transaction moves from its beginning to its end. Pure; knows nothing of shards or locks.
 
-Invariants: a transaction is decided once; `CONFIRM` and `UNDO` are due only after that; a branch
-is undone only after all later branches.
+Invariants: a transaction is decided once, except that a saga's undo is withdrawn if its first
+order finds an earlier run; `CONFIRM` and `UNDO` are due only after the decision; a branch is undone
+only after all later branches; a saga that may have committed before is undone only by an operator,
+or once a barrier has shown that it did not.
 """
 
 from __future__ import annotations
+
+from collections import Counter
 
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -58,6 +62,36 @@ def has_taken_effect(transaction: pb.Transaction) -> bool:
     return transaction.state in ENDED
 
 
+def may_have_committed(transaction: pb.Transaction) -> bool:
+    """Whether it is a saga whose initiator may have been told of a commit that the log lacks."""
+    return transaction.pattern == pb.SAGA and (transaction.restored or transaction.repeated)
+
+
+def can_time_out(transaction: pb.Transaction) -> bool:
+    """Whether a transaction's deadline applies."""
+    is_waiting = transaction.checking or transaction.held or may_have_committed(transaction)
+    return transaction.state == pb.OPEN and not is_waiting
+
+
+def why_it_cannot_commit(transaction: pb.Transaction) -> str:
+    """Name a branch that has failed in phase one, or has not finished it; else return ""."""
+    trying = (each.resource for each in transaction.branches if each.trying)
+    return transaction.spoiled or next((f"the try of {each} did not end" for each in trying), "")
+
+
+def report(transaction: pb.Transaction, branch: pb.Branch, outcome: pb.ReportRequest) -> None:
+    """Record how a branch's phase one has ended."""
+    if outcome.failure and not transaction.spoiled:
+        transaction.spoiled = f"{branch.resource}: {outcome.failure}"
+    if outcome.tried:
+        branch.trying, branch.result = False, outcome.result
+
+
+def is_about(transaction: pb.Transaction, began_ms: int) -> bool:
+    """Whether a decision or answer is for this run of the id. With 0, its sender cannot tell."""
+    return began_ms == transaction.began_ms or not (began_ms or transaction.resent)
+
+
 def decide(transaction: pb.Transaction, *, commit: bool, cause: pb.Cause, reason: str = "") -> None:
     """Decide an open transaction."""
     assert transaction.state == pb.OPEN, "the caller has checked that the first decision wins"
@@ -66,8 +100,8 @@ def decide(transaction: pb.Transaction, *, commit: bool, cause: pb.Cause, reason
     if commit:
         return
     transaction.reason = reason
-    if transaction.pattern == pb.SAGA and transaction.restored:
-        # Any of its steps may have run after the backup.
+    if may_have_committed(transaction):
+        # Any of its steps may have run after the backup, or in an earlier run.
         return
     if transaction.pattern != pb.JOINED:
         # A saga's step in progress may have run, whatever its worker has answered so far.
@@ -76,19 +110,60 @@ def decide(transaction: pb.Transaction, *, commit: bool, cause: pb.Cause, reason
             branch.state = pb.BRANCH_SKIPPED
 
 
-def record(transaction: pb.Transaction, branch: pb.Branch, answer: pb.Answer) -> None:
+def overrule(transaction: pb.Transaction) -> None:
+    """Let the refused orders of a saga that an operator has aborted go on, against any run."""
+    transaction.overruled = transaction.repeated
+    _resume_steps(transaction)
+
+
+def _resume_steps(saga: pb.Transaction) -> None:
+    for branch in saga.branches:
+        branch.failure = ""
+        if branch.state == pb.BRANCH_SKIPPED:
+            branch.state = pb.BRANCH_PENDING
+
+
+def record(
+    transaction: pb.Transaction, branch: pb.Branch, answer: pb.Answer, *, version: int
+) -> None:
     """Record the final answer to an order that is due."""
     is_ok, kind = answer.result == pb.OK, answer.kind
+    if version and kind == pb.DO and is_ok:
+        branch.result = answer.value
+    if version and answer.finding == pb.EARLIER_RUN and transaction.pattern == pb.SAGA:
+        transaction.repeated = True
+        if kind == pb.UNDO and not is_ok and _may_reopen(transaction):
+            # The earlier run's decision was the first, so this run only has to find it out.
+            transaction.state, transaction.cause = pb.OPEN, pb.UNDECIDED
+            transaction.reason, transaction.refused_step = "", 0
+            _resume_steps(transaction)
+            return
     if kind == pb.CHECK:
         reason = answer.reason or "the initiator did not commit"
         decide(transaction, commit=is_ok, cause=pb.WORKER, reason=reason)
     elif is_ok:
         branch.state = _AFTER[kind]
-    elif transaction.state == pb.OPEN:
+    elif transaction.state == pb.OPEN and (not version or _may_undo(transaction, answer)):
         transaction.refused_step = branch.number
         decide(transaction, commit=False, cause=pb.WORKER, reason=answer.reason)
+    elif transaction.state == pb.OPEN:
+        branch.failure = f"refused ({answer.reason}), but the saga may have committed before"
     else:
         branch.failure = answer.reason or "the worker gave no reason"
+    is_undoing_saga = (transaction.pattern, transaction.state) == (pb.SAGA, pb.UNDOING)
+    if version and is_undoing_saga and answer.finding == pb.OTHER_STEPS:
+        transaction.cause = pb.REUSED
+
+
+def _may_reopen(saga: pb.Transaction) -> bool:
+    has_undone = any(each.state in (pb.BRANCH_UNDONE, pb.BRANCH_SETTLED) for each in saga.branches)
+    return saga.cause in (pb.DEADLINE, pb.WORKER) and not has_undone
+
+
+def _may_undo(saga: pb.Transaction, refusal: pb.Answer) -> bool:
+    # The rows of an earlier run may have been cleaned, so there a missing row shows nothing.
+    has_never_committed = refusal.finding == pb.NOT_DONE and not saga.repeated
+    return has_never_committed or not may_have_committed(saga)
 
 
 _AFTER = {pb.DO: pb.BRANCH_DONE, pb.CONFIRM: pb.BRANCH_CONFIRMED, pb.UNDO: pb.BRANCH_UNDONE}
@@ -118,4 +193,22 @@ def status_of(transaction: pb.Transaction) -> pb.Status:
         reason=transaction.reason,
         refused_step=transaction.refused_step,
         stuck=bool(transaction.stuck),
+        began_ms=transaction.began_ms,
+        resent=transaction.resent,
+        results=results_of(transaction),
     )
+
+
+def results_of(transaction: pb.Transaction) -> list[pb.StepResult]:
+    """Return what the steps of a saga or message have returned so far."""
+    if transaction.pattern == pb.JOINED or not any(each.result for each in transaction.branches):
+        return []
+    seen, results = Counter[str](), []
+    for step in transaction.branches:
+        resource = step.resource
+        seen[resource] += 1
+        if step.result:
+            results.append(
+                pb.StepResult(resource=resource, occurrence=seen[resource], value=step.result)
+            )
+    return results

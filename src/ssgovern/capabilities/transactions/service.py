@@ -19,17 +19,20 @@ from ssgovern.capabilities.transactions import limits, progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
 from ssgovern.capabilities.transactions.ids import TRANSACTIONS, number_min, shard_of_id
 from ssgovern.capabilities.transactions.log import Transactions
+from ssgovern.capabilities.transactions.settings import TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
 from ssgovern.capabilities.transactions.validation import check_size, short_reason
 from ssgovern.errors import LimitExceededError, SsGovernError
-from ssgovern.model import ShardId
+from ssgovern.model import SHARDS, ShardId
 from ssgovern.node.lifecycle import RunContext
 from ssgovern.replication.primary import NO_WAITER, Waiter
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb
+from ssgovern.wire.records import APPLY_VERSION_WITH_STEP_RESULTS
 
 _logger = logging.getLogger("ssgovern.transactions")
 _PROPOSE_AGAIN_MS = 2_000
+_DAY_MS = 86_400_000
 
 
 class _Wait:
@@ -64,6 +67,10 @@ class TransactionService:
         self.ended: Counter[tuple[int, int]] = Counter()
         """How many transactions have ended on this node as primary, by pattern and state."""
         self.lock_conflicts = 0
+        self.settings = TransactionsSettings()
+        self.forgotten_early = 0
+        """How many ids this node has had forgotten before their time, for `ids_max`."""
+        self._warn_at_ms = 0.0
         self._arriving: dict[ShardId, list[str]] = {}
         """The transactions of newly led shards that the dispatcher does not know yet."""
         self._changed: dict[str, pb.Transaction] = {}
@@ -149,11 +156,17 @@ class TransactionService:
         """Return the least number for a new xid or branch."""
         return number_min(shard, self._registry.wall_ms())
 
+    @property
+    def entry_version(self) -> int:
+        """The newest version of entries that every node knows."""
+        return int(self._registry.placement.apply_version >= APPLY_VERSION_WITH_STEP_RESULTS)
+
     def propose(self, shard: ShardId, entry: pb.Entry, waiter: Waiter) -> None:
         """Propose an entry. Raises if the shard accepts no writes on this node now."""
         self._registry.placement.check_write(shard)
         if shard not in self.led:
             self.part(shard)
+        entry.version = self.entry_version
         body = entry.SerializeToString()
         check_size(len(body))
         self._registry.propose_encoded(shard, len(body), TRANSACTIONS, body, waiter)
@@ -190,13 +203,15 @@ class TransactionService:
         self._ready.append(wait)
         self._wake.set()
 
-    def poll(self, call: NativeRequest[Any], worker: WorkerId, room: int, wait_ms: int) -> None:
+    def poll(
+        self, call: NativeRequest[pb.TakeRequest], worker: WorkerId, room: int, wait_ms: int
+    ) -> None:
         """Answer a held request as soon as the dispatcher has orders for its worker."""
         if worker in self._polls:
             self._end_poll(worker, b"")
         self._polls[worker] = _Poll(call, call.now_ms + wait_ms)
         self._workers_of[worker[0]] += 1
-        self.dispatcher.on_poll(worker, room)
+        self.dispatcher.on_poll(worker, room, call.request.taken)
         self._wake.set()
 
     def remove_worker(self, worker: WorkerId) -> None:
@@ -284,7 +299,7 @@ class TransactionService:
         times = []
         if self.dispatcher.follow(key, transaction) and not transaction.stuck:
             times.append(transaction.changed_ms + limits.STUCK_AFTER_MS)
-        if _can_time_out(transaction):
+        if progress.can_time_out(transaction):
             times.append(transaction.deadline_ms)
         if times:
             self._deadlines.set(key, min(times))
@@ -332,7 +347,7 @@ class TransactionService:
             self._on_deadline(key, wall_ms)
         if now_ms >= self._forget_at_ms:
             self._forget_at_ms = now_ms + limits.FORGET_EVERY_MS
-            self._forget(wall_ms)
+            self._forget(wall_ms, now_ms)
 
     def _on_deadline(self, key: str, wall_ms: int) -> None:
         namespace, _, transaction_id = key.partition(" ")
@@ -340,7 +355,7 @@ class TransactionService:
         transaction = self.led[shard].find(key)
         assert transaction is not None, "the timer ends with the transaction, or with its shard"
         entry = pb.Entry()
-        if _can_time_out(transaction) and transaction.deadline_ms <= wall_ms:
+        if progress.can_time_out(transaction) and transaction.deadline_ms <= wall_ms:
             decide = entry.decide
             decide.namespace, decide.id, decide.cause = namespace, transaction_id, pb.DEADLINE
             seconds = (transaction.deadline_ms - transaction.began_ms) / 1000
@@ -366,20 +381,31 @@ class TransactionService:
                 return f"{branch.resource}: {tried.last_error}"
         return ""
 
-    def _forget(self, wall_ms: int) -> None:
-        xids_ms, ids_ms = wall_ms - limits.XID_KEPT_MS, wall_ms - limits.ID_KEPT_MS
+    def _forget(self, wall_ms: int, now_ms: float) -> None:
+        xids_ms = max(wall_ms - limits.XID_KEPT_MS, 0)
+        ids_ms = max(wall_ms - round(self.settings.ids_kept_days * _DAY_MS), 0)
+        share = self.settings.ids_max // SHARDS if self.entry_version else 0
         for shard, part in list(self.led.items()):
-            if part.ended_xids.has_older(xids_ms) or part.ended_ids.has_older(ids_ms):
-                forget = pb.Forget(xids_before_ms=max(xids_ms, 0), ids_before_ms=max(ids_ms, 0))
+            early, ended_ms = part.ended_ids.excess(ids_ms, share) if share else (0, 0)
+            if early or part.ended_xids.has_older(xids_ms) or part.ended_ids.has_older(ids_ms):
+                forget = pb.Forget(xids_before_ms=xids_ms, ids_before_ms=ids_ms)
+                forget.ids_max = share if early else 0
                 self.try_propose(shard, pb.Entry(forget=forget))
-
-
-def _can_time_out(transaction: pb.Transaction) -> bool:
-    return transaction.state == pb.OPEN and not (transaction.checking or transaction.held)
+            self.forgotten_early += early
+            if early and now_ms >= self._warn_at_ms:
+                self._warn_at_ms = now_ms + limits.WARN_OF_FORGETTING_EVERY_MS
+                _logger.warning(
+                    "ids of sagas and messages are forgotten after %.1f hours instead of %g days,"
+                    " so later repeats begin anew: raise transactions.ids_max above %d",
+                    (wall_ms - ended_ms) / 3_600_000,
+                    self.settings.ids_kept_days,
+                    self.settings.ids_max,
+                )
 
 
 @asynccontextmanager
-async def run(context: RunContext[TransactionService, None]) -> AsyncIterator[None]:
+async def run(context: RunContext[TransactionService, TransactionsSettings]) -> AsyncIterator[None]:
     """Drive the node's transactions."""
+    context.service.settings = context.settings
     context.start(context.service.run(), "dispatcher")
     yield

@@ -70,7 +70,13 @@ def check_join(join: pb.JoinRequest) -> None:
     check_text("process", branch.process, limits.TEXT_BYTES_MAX)
     if branch.mode not in (pb.TCC, pb.XA, pb.AT):
         raise InvalidArgumentError("a branch joins in the mode TCC, XA or AT", field="mode")
-    if not 8 <= len(branch.join_key) <= 32 or branch.state or branch.failure:
+    if (
+        not 8 <= len(branch.join_key) <= 32
+        or branch.state
+        or branch.failure
+        or branch.result
+        or branch.trying
+    ):
         raise InvalidArgumentError(
             "a branch joins with a key of 8 to 32 random bytes, and without a state", field="branch"
         )
@@ -94,6 +100,17 @@ def check_payload(payload: bytes) -> None:
             " allowed: store the data, and pass its id",
             field="payload",
             limit=limits.PAYLOAD_BYTES_MAX,
+        )
+
+
+def check_result(result: bytes) -> None:
+    """Raise if a step's result is too large."""
+    if len(result) > limits.RESULT_BYTES_MAX:
+        raise LimitExceededError(
+            f"a result has {len(result)} bytes, but at most {limits.RESULT_BYTES_MAX} are allowed:"
+            " store the data, and return its id",
+            field="result",
+            limit=limits.RESULT_BYTES_MAX,
         )
 
 

@@ -21,8 +21,9 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.transactions")
 
-Handler = Callable[[pb.Order], Awaitable[tuple[pb.Result, str]]]
-"""Carries out an order; returns the result and, unless that is `OK`, the reason."""
+Handler = Callable[[pb.Order], Awaitable[pb.Answer]]
+"""Carries out an order. The worker adds the fields that name the order to the answer."""
+_Name = tuple[str, str, int, int, int]
 _POLL_MS = 10_000
 _ANSWER_S = 5.0
 _LEAVE_S = 1.0
@@ -38,20 +39,34 @@ class _NodeWork:
         self.is_live = True
         self.handling = 0
         self.is_polling = False
-        self.sent_offers = b""
+        self.sent_version = 0
         self.answers: list[pb.Answer] = []
+        self.is_answering = False
         self.may_poll, self.has_answers = asyncio.Event(), asyncio.Event()
 
 
 class Worker:
     """Serves resources while `run` runs. If the handler raises, `run` ends with that error."""
 
-    def __init__(self, client: CapabilityClient, handle: Handler, *, room: int = 64) -> None:
-        self._client, self._handle, self._room = client, handle, room
+    def __init__(
+        self,
+        client: CapabilityClient,
+        handle: Handler,
+        *,
+        room: int = 64,
+        taken: Callable[[], Iterable[pb.Taken]] = tuple,
+    ) -> None:
+        """`taken` returns the slots of the offers that are in use now."""
+        self._client, self._handle, self._taken = client, handle, taken
+        self.room = room
         self._id = int.from_bytes(client.runtime.random_bytes(8), "big")
         self._offers = b""
+        self._version = 0
+        """Counts the changes that make a waiting request out of date."""
+        self._is_finishing = False
+        self._has_answered = asyncio.Event()
         self._nodes: dict[NodeId, _NodeWork] = {}
-        self._handling: dict[tuple[str, str, int, int], _NodeWork] = {}
+        self._handling: dict[_Name, _NodeWork] = {}
         """The orders in progress, each with the node that sent it last."""
         self._has_offers = asyncio.Event()
         self.rejection: SsGovernError | None = None
@@ -63,8 +78,22 @@ class Worker:
         validation.check_size(len(encoded))
         self._offers = encoded
         self._has_offers.set()
+        self.ask_again()
+
+    def ask_again(self) -> None:
+        """Replace the waiting requests, because they ask for too little."""
+        self._version += 1
         for work in self._nodes.values():
             work.may_poll.set()
+
+    async def finish(self) -> None:
+        """Take no more orders; leave once those in progress have been answered."""
+        self._is_finishing = True
+        while self._handling or any(e.answers or e.is_answering for e in self._nodes.values()):
+            self._has_answered.clear()
+            await self._has_answered.wait()
+        works = dict(self._nodes)
+        await ask_nodes(works, lambda node: self._leave(works[node]))
 
     async def run(self) -> None:
         """Serve until cancelled, or until the client is closed. Waits for the first `offer`."""
@@ -115,15 +144,18 @@ class Worker:
         while work.is_live:
             work.may_poll.clear()
             # A request with new offers makes the node answer the one that is waiting.
-            is_outdated = work.sent_offers != self._offers
-            if work.handling < self._room and (is_outdated or not work.is_polling):
-                polls, work.is_polling, work.sent_offers = polls + 1, True, self._offers
+            is_outdated = work.sent_version != self._version
+            has_room = work.handling < self.room and not self._is_finishing
+            if has_room and (is_outdated or not work.is_polling):
+                polls, work.is_polling, work.sent_version = polls + 1, True, self._version
                 tasks.create_task(poll(polls), name="take")
             await work.may_poll.wait()
 
     async def _poll(self, work: _NodeWork, tasks: TaskGroup) -> None:
-        room = max(self._room - work.handling, 1)
-        request = pb.TakeRequest(worker=self._id, offers=self._offers, room=room, wait_ms=_POLL_MS)
+        room = max(self.room - work.handling, 1)
+        request = pb.TakeRequest(
+            worker=self._id, offers=self._offers, room=room, wait_ms=_POLL_MS, taken=self._taken()
+        )
         try:
             response = await self._client.ask_node(
                 work.node, "take", request, pb.TakeResponse, timeout=_POLL_MS / 1000 + _ANSWER_S
@@ -139,40 +171,36 @@ class Worker:
             return
         self.rejection = None
         for order in response.orders:
-            name = order.namespace, order.id, order.number, order.kind
+            name = order.namespace, order.id, order.number, order.kind, order.began_ms
             if name not in self._handling:
                 work.handling += 1
                 tasks.create_task(self._carry_out(work, name, order), name="order")
             self._handling[name] = work
 
-    async def _carry_out(
-        self, work: _NodeWork, name: tuple[str, str, int, int], order: pb.Order
-    ) -> None:
+    async def _carry_out(self, work: _NodeWork, name: _Name, order: pb.Order) -> None:
         try:
-            result, reason = await self._handle(order)
+            answer = pb.Answer(is_busy=True) if self._is_finishing else await self._handle(order)
         finally:
             asker = self._handling.pop(name)
             work.handling -= 1
-        asker.answers.append(
-            pb.Answer(
-                namespace=name[0],
-                id=name[1],
-                number=name[2],
-                kind=order.kind,
-                resource=order.resource,
-                result=result,
-                reason=reason and validation.short_reason(reason),
-            )
-        )
+            self._has_answered.set()
+        answer.namespace, answer.id, answer.number = name[:3]
+        answer.kind, answer.resource, answer.began_ms = order.kind, order.resource, order.began_ms
+        if answer.reason:
+            answer.reason = validation.short_reason(answer.reason)
+        asker.answers.append(answer)
         asker.has_answers.set()
-        if not work.is_polling or work.sent_offers != self._offers:
+        if not work.is_polling or work.sent_version != self._version:
             work.may_poll.set()
 
     async def _keep_answering(self, work: _NodeWork) -> None:
         while work.is_live:
             await work.has_answers.wait()
             work.has_answers.clear()
+            work.is_answering = True
             await self._send_answers(work, _ANSWER_S)
+            work.is_answering = False
+            self._has_answered.set()
 
     async def _send_answers(self, work: _NodeWork, timeout_s: float) -> None:
         while work.answers:

@@ -29,6 +29,7 @@ class Cause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     DEADLINE: _ClassVar[Cause]
     WORKER: _ClassVar[Cause]
     OPERATOR: _ClassVar[Cause]
+    REUSED: _ClassVar[Cause]
 
 class Mode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -59,6 +60,13 @@ class Result(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     OK: _ClassVar[Result]
     REFUSED: _ClassVar[Result]
     NEVER: _ClassVar[Result]
+
+class Finding(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    NO_FINDING: _ClassVar[Finding]
+    NOT_DONE: _ClassVar[Finding]
+    EARLIER_RUN: _ClassVar[Finding]
+    OTHER_STEPS: _ClassVar[Finding]
 JOINED: Pattern
 SAGA: Pattern
 MESSAGE: Pattern
@@ -73,6 +81,7 @@ INITIATOR: Cause
 DEADLINE: Cause
 WORKER: Cause
 OPERATOR: Cause
+REUSED: Cause
 STEP: Mode
 TCC: Mode
 XA: Mode
@@ -91,9 +100,23 @@ RETRY: Result
 OK: Result
 REFUSED: Result
 NEVER: Result
+NO_FINDING: Finding
+NOT_DONE: Finding
+EARLIER_RUN: Finding
+OTHER_STEPS: Finding
+
+class StepResult(_message.Message):
+    __slots__ = ("resource", "occurrence", "value")
+    RESOURCE_FIELD_NUMBER: _ClassVar[int]
+    OCCURRENCE_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    resource: str
+    occurrence: int
+    value: bytes
+    def __init__(self, resource: _Optional[str] = ..., occurrence: _Optional[int] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Branch(_message.Message):
-    __slots__ = ("number", "resource", "payload", "mode", "rows", "application", "process", "join_key", "state", "failure")
+    __slots__ = ("number", "resource", "payload", "mode", "rows", "application", "process", "join_key", "state", "failure", "result", "trying")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     RESOURCE_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +127,8 @@ class Branch(_message.Message):
     JOIN_KEY_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    TRYING_FIELD_NUMBER: _ClassVar[int]
     number: int
     resource: str
     payload: bytes
@@ -114,10 +139,12 @@ class Branch(_message.Message):
     join_key: bytes
     state: BranchState
     failure: str
-    def __init__(self, number: _Optional[int] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., rows: _Optional[_Iterable[str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., join_key: _Optional[bytes] = ..., state: _Optional[_Union[BranchState, str]] = ..., failure: _Optional[str] = ...) -> None: ...
+    result: bytes
+    trying: bool
+    def __init__(self, number: _Optional[int] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., rows: _Optional[_Iterable[str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., join_key: _Optional[bytes] = ..., state: _Optional[_Union[BranchState, str]] = ..., failure: _Optional[str] = ..., result: _Optional[bytes] = ..., trying: _Optional[bool] = ...) -> None: ...
 
 class Transaction(_message.Message):
-    __slots__ = ("namespace", "id", "name", "initiator", "pattern", "state", "cause", "reason", "began_ms", "deadline_ms", "changed_ms", "branches", "stuck", "held", "check_resource", "checking", "refused_step", "checksum", "traceparent", "domain", "restored")
+    __slots__ = ("namespace", "id", "name", "initiator", "pattern", "state", "cause", "reason", "began_ms", "deadline_ms", "changed_ms", "branches", "stuck", "held", "check_resource", "checking", "refused_step", "checksum", "traceparent", "domain", "restored", "spoiled", "repeated", "overruled", "resent", "scoped_keys", "owner")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -139,6 +166,12 @@ class Transaction(_message.Message):
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     DOMAIN_FIELD_NUMBER: _ClassVar[int]
     RESTORED_FIELD_NUMBER: _ClassVar[int]
+    SPOILED_FIELD_NUMBER: _ClassVar[int]
+    REPEATED_FIELD_NUMBER: _ClassVar[int]
+    OVERRULED_FIELD_NUMBER: _ClassVar[int]
+    RESENT_FIELD_NUMBER: _ClassVar[int]
+    SCOPED_KEYS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     name: str
@@ -160,23 +193,35 @@ class Transaction(_message.Message):
     traceparent: str
     domain: str
     restored: bool
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., changed_ms: _Optional[int] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., stuck: _Optional[str] = ..., held: _Optional[bool] = ..., check_resource: _Optional[str] = ..., checking: _Optional[bool] = ..., refused_step: _Optional[int] = ..., checksum: _Optional[int] = ..., traceparent: _Optional[str] = ..., domain: _Optional[str] = ..., restored: _Optional[bool] = ...) -> None: ...
+    spoiled: str
+    repeated: bool
+    overruled: bool
+    resent: bool
+    scoped_keys: bool
+    owner: str
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., changed_ms: _Optional[int] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., stuck: _Optional[str] = ..., held: _Optional[bool] = ..., check_resource: _Optional[str] = ..., checking: _Optional[bool] = ..., refused_step: _Optional[int] = ..., checksum: _Optional[int] = ..., traceparent: _Optional[str] = ..., domain: _Optional[str] = ..., restored: _Optional[bool] = ..., spoiled: _Optional[str] = ..., repeated: _Optional[bool] = ..., overruled: _Optional[bool] = ..., resent: _Optional[bool] = ..., scoped_keys: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class Status(_message.Message):
-    __slots__ = ("id", "state", "cause", "reason", "refused_step", "stuck")
+    __slots__ = ("id", "state", "cause", "reason", "refused_step", "stuck", "began_ms", "resent", "results")
     ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     REFUSED_STEP_FIELD_NUMBER: _ClassVar[int]
     STUCK_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_MS_FIELD_NUMBER: _ClassVar[int]
+    RESENT_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
     id: str
     state: State
     cause: Cause
     reason: str
     refused_step: int
     stuck: bool
-    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., refused_step: _Optional[int] = ..., stuck: _Optional[bool] = ...) -> None: ...
+    began_ms: int
+    resent: bool
+    results: _containers.RepeatedCompositeFieldContainer[StepResult]
+    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., refused_step: _Optional[int] = ..., stuck: _Optional[bool] = ..., began_ms: _Optional[int] = ..., resent: _Optional[bool] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ...) -> None: ...
 
 class Step(_message.Message):
     __slots__ = ("resource", "payload")
@@ -187,7 +232,7 @@ class Step(_message.Message):
     def __init__(self, resource: _Optional[str] = ..., payload: _Optional[bytes] = ...) -> None: ...
 
 class BeginRequest(_message.Message):
-    __slots__ = ("namespace", "pattern", "id", "steps", "check_resource", "domain", "address", "name", "initiator", "timeout_ms", "traceparent", "wait_ms")
+    __slots__ = ("namespace", "pattern", "id", "steps", "check_resource", "domain", "address", "name", "initiator", "timeout_ms", "traceparent", "wait_ms", "knows_runs", "owner")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     PATTERN_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
@@ -200,6 +245,8 @@ class BeginRequest(_message.Message):
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_RUNS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     pattern: Pattern
     id: str
@@ -212,19 +259,23 @@ class BeginRequest(_message.Message):
     timeout_ms: int
     traceparent: str
     wait_ms: int
-    def __init__(self, namespace: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., id: _Optional[str] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., check_resource: _Optional[str] = ..., domain: _Optional[str] = ..., address: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., traceparent: _Optional[str] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+    knows_runs: bool
+    owner: str
+    def __init__(self, namespace: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., id: _Optional[str] = ..., steps: _Optional[_Iterable[_Union[Step, _Mapping]]] = ..., check_resource: _Optional[str] = ..., domain: _Optional[str] = ..., address: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., timeout_ms: _Optional[int] = ..., traceparent: _Optional[str] = ..., wait_ms: _Optional[int] = ..., knows_runs: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("namespace", "id", "branch", "wait_ms")
+    __slots__ = ("namespace", "id", "branch", "wait_ms", "will_report")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     BRANCH_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    WILL_REPORT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     branch: Branch
     wait_ms: int
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., branch: _Optional[_Union[Branch, _Mapping]] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+    will_report: bool
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., branch: _Optional[_Union[Branch, _Mapping]] = ..., wait_ms: _Optional[int] = ..., will_report: _Optional[bool] = ...) -> None: ...
 
 class Lock(_message.Message):
     __slots__ = ("resource", "row", "holder", "holder_state")
@@ -261,36 +312,44 @@ class CheckLocksRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., domain: _Optional[str] = ..., resource: _Optional[str] = ..., rows: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReportRequest(_message.Message):
-    __slots__ = ("namespace", "id", "number", "resource", "skip", "payload")
+    __slots__ = ("namespace", "id", "number", "resource", "skip", "payload", "tried", "result", "failure")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     RESOURCE_FIELD_NUMBER: _ClassVar[int]
     SKIP_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    TRIED_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     number: int
     resource: str
     skip: bool
     payload: bytes
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., resource: _Optional[str] = ..., skip: _Optional[bool] = ..., payload: _Optional[bytes] = ...) -> None: ...
+    tried: bool
+    result: bytes
+    failure: str
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., resource: _Optional[str] = ..., skip: _Optional[bool] = ..., payload: _Optional[bytes] = ..., tried: _Optional[bool] = ..., result: _Optional[bytes] = ..., failure: _Optional[str] = ...) -> None: ...
 
 class DecideRequest(_message.Message):
-    __slots__ = ("namespace", "id", "commit", "reason", "wait_ms", "cause")
+    __slots__ = ("namespace", "id", "commit", "reason", "wait_ms", "cause", "began_ms")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_MS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     commit: bool
     reason: str
     wait_ms: int
     cause: Cause
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., commit: _Optional[bool] = ..., reason: _Optional[str] = ..., wait_ms: _Optional[int] = ..., cause: _Optional[_Union[Cause, str]] = ...) -> None: ...
+    began_ms: int
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., commit: _Optional[bool] = ..., reason: _Optional[str] = ..., wait_ms: _Optional[int] = ..., cause: _Optional[_Union[Cause, str]] = ..., began_ms: _Optional[int] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ("namespace", "id", "wait_ms", "resource")
@@ -305,16 +364,30 @@ class StatusRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., wait_ms: _Optional[int] = ..., resource: _Optional[str] = ...) -> None: ...
 
 class Offer(_message.Message):
-    __slots__ = ("namespace", "resource", "application", "process")
+    __slots__ = ("namespace", "resource", "application", "process", "slots", "lease_ms")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     RESOURCE_FIELD_NUMBER: _ClassVar[int]
     APPLICATION_FIELD_NUMBER: _ClassVar[int]
     PROCESS_FIELD_NUMBER: _ClassVar[int]
+    SLOTS_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     resource: str
     application: str
     process: str
-    def __init__(self, namespace: _Optional[str] = ..., resource: _Optional[str] = ..., application: _Optional[str] = ..., process: _Optional[str] = ...) -> None: ...
+    slots: int
+    lease_ms: int
+    def __init__(self, namespace: _Optional[str] = ..., resource: _Optional[str] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., slots: _Optional[int] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+
+class Taken(_message.Message):
+    __slots__ = ("resource", "is_do", "count")
+    RESOURCE_FIELD_NUMBER: _ClassVar[int]
+    IS_DO_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    resource: str
+    is_do: bool
+    count: int
+    def __init__(self, resource: _Optional[str] = ..., is_do: _Optional[bool] = ..., count: _Optional[int] = ...) -> None: ...
 
 class Offers(_message.Message):
     __slots__ = ("offers",)
@@ -323,19 +396,21 @@ class Offers(_message.Message):
     def __init__(self, offers: _Optional[_Iterable[_Union[Offer, _Mapping]]] = ...) -> None: ...
 
 class TakeRequest(_message.Message):
-    __slots__ = ("worker", "offers", "room", "wait_ms")
+    __slots__ = ("worker", "offers", "room", "wait_ms", "taken")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     OFFERS_FIELD_NUMBER: _ClassVar[int]
     ROOM_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    TAKEN_FIELD_NUMBER: _ClassVar[int]
     worker: int
     offers: bytes
     room: int
     wait_ms: int
-    def __init__(self, worker: _Optional[int] = ..., offers: _Optional[bytes] = ..., room: _Optional[int] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+    taken: _containers.RepeatedCompositeFieldContainer[Taken]
+    def __init__(self, worker: _Optional[int] = ..., offers: _Optional[bytes] = ..., room: _Optional[int] = ..., wait_ms: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ...) -> None: ...
 
 class Order(_message.Message):
-    __slots__ = ("namespace", "id", "number", "kind", "resource", "payload", "mode", "application", "process", "began_ms", "deadline_ms", "traceparent", "name")
+    __slots__ = ("namespace", "id", "number", "kind", "resource", "payload", "mode", "application", "process", "began_ms", "deadline_ms", "traceparent", "name", "checksum", "overruled", "scoped_keys", "result", "results")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -349,6 +424,11 @@ class Order(_message.Message):
     DEADLINE_MS_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    OVERRULED_FIELD_NUMBER: _ClassVar[int]
+    SCOPED_KEYS_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     number: int
@@ -362,7 +442,12 @@ class Order(_message.Message):
     deadline_ms: int
     traceparent: str
     name: str
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., traceparent: _Optional[str] = ..., name: _Optional[str] = ...) -> None: ...
+    checksum: int
+    overruled: bool
+    scoped_keys: bool
+    result: bytes
+    results: _containers.RepeatedCompositeFieldContainer[StepResult]
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., traceparent: _Optional[str] = ..., name: _Optional[str] = ..., checksum: _Optional[int] = ..., overruled: _Optional[bool] = ..., scoped_keys: _Optional[bool] = ..., result: _Optional[bytes] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ...) -> None: ...
 
 class TakeResponse(_message.Message):
     __slots__ = ("orders",)
@@ -371,7 +456,7 @@ class TakeResponse(_message.Message):
     def __init__(self, orders: _Optional[_Iterable[_Union[Order, _Mapping]]] = ...) -> None: ...
 
 class Answer(_message.Message):
-    __slots__ = ("namespace", "id", "number", "kind", "resource", "result", "reason")
+    __slots__ = ("namespace", "id", "number", "kind", "resource", "result", "reason", "began_ms", "value", "finding", "is_busy")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -379,6 +464,10 @@ class Answer(_message.Message):
     RESOURCE_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_MS_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    FINDING_FIELD_NUMBER: _ClassVar[int]
+    IS_BUSY_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     number: int
@@ -386,7 +475,11 @@ class Answer(_message.Message):
     resource: str
     result: Result
     reason: str
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., resource: _Optional[str] = ..., result: _Optional[_Union[Result, str]] = ..., reason: _Optional[str] = ...) -> None: ...
+    began_ms: int
+    value: bytes
+    finding: Finding
+    is_busy: bool
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., resource: _Optional[str] = ..., result: _Optional[_Union[Result, str]] = ..., reason: _Optional[str] = ..., began_ms: _Optional[int] = ..., value: _Optional[bytes] = ..., finding: _Optional[_Union[Finding, str]] = ..., is_busy: _Optional[bool] = ...) -> None: ...
 
 class FinishRequest(_message.Message):
     __slots__ = ("worker", "answers")
@@ -508,15 +601,17 @@ class Flag(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., stuck: _Optional[str] = ..., changed_ms: _Optional[int] = ...) -> None: ...
 
 class Forget(_message.Message):
-    __slots__ = ("xids_before_ms", "ids_before_ms")
+    __slots__ = ("xids_before_ms", "ids_before_ms", "ids_max")
     XIDS_BEFORE_MS_FIELD_NUMBER: _ClassVar[int]
     IDS_BEFORE_MS_FIELD_NUMBER: _ClassVar[int]
+    IDS_MAX_FIELD_NUMBER: _ClassVar[int]
     xids_before_ms: int
     ids_before_ms: int
-    def __init__(self, xids_before_ms: _Optional[int] = ..., ids_before_ms: _Optional[int] = ...) -> None: ...
+    ids_max: int
+    def __init__(self, xids_before_ms: _Optional[int] = ..., ids_before_ms: _Optional[int] = ..., ids_max: _Optional[int] = ...) -> None: ...
 
 class Entry(_message.Message):
-    __slots__ = ("begin", "join", "report", "decide", "finish", "intervene", "flag", "forget", "number_min")
+    __slots__ = ("begin", "join", "report", "decide", "finish", "intervene", "flag", "forget", "number_min", "version")
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     JOIN_FIELD_NUMBER: _ClassVar[int]
     REPORT_FIELD_NUMBER: _ClassVar[int]
@@ -526,6 +621,7 @@ class Entry(_message.Message):
     FLAG_FIELD_NUMBER: _ClassVar[int]
     FORGET_FIELD_NUMBER: _ClassVar[int]
     NUMBER_MIN_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     begin: BeginRequest
     join: JoinRequest
     report: ReportRequest
@@ -535,21 +631,34 @@ class Entry(_message.Message):
     flag: Flag
     forget: Forget
     number_min: int
-    def __init__(self, begin: _Optional[_Union[BeginRequest, _Mapping]] = ..., join: _Optional[_Union[JoinRequest, _Mapping]] = ..., report: _Optional[_Union[ReportRequest, _Mapping]] = ..., decide: _Optional[_Union[DecideRequest, _Mapping]] = ..., finish: _Optional[_Union[FinishRequest, _Mapping]] = ..., intervene: _Optional[_Union[InterveneRequest, _Mapping]] = ..., flag: _Optional[_Union[Flag, _Mapping]] = ..., forget: _Optional[_Union[Forget, _Mapping]] = ..., number_min: _Optional[int] = ...) -> None: ...
+    version: int
+    def __init__(self, begin: _Optional[_Union[BeginRequest, _Mapping]] = ..., join: _Optional[_Union[JoinRequest, _Mapping]] = ..., report: _Optional[_Union[ReportRequest, _Mapping]] = ..., decide: _Optional[_Union[DecideRequest, _Mapping]] = ..., finish: _Optional[_Union[FinishRequest, _Mapping]] = ..., intervene: _Optional[_Union[InterveneRequest, _Mapping]] = ..., flag: _Optional[_Union[Flag, _Mapping]] = ..., forget: _Optional[_Union[Forget, _Mapping]] = ..., number_min: _Optional[int] = ..., version: _Optional[int] = ...) -> None: ...
 
 class Piece(_message.Message):
-    __slots__ = ("last_number", "unfinished", "ended_xids", "ended_ids", "reasons")
+    __slots__ = ("last_number", "unfinished", "ended_xids", "ended_ids", "reasons", "results")
     LAST_NUMBER_FIELD_NUMBER: _ClassVar[int]
     UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     ENDED_XIDS_FIELD_NUMBER: _ClassVar[int]
     ENDED_IDS_FIELD_NUMBER: _ClassVar[int]
     REASONS_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
     last_number: int
     unfinished: _containers.RepeatedScalarFieldContainer[bytes]
     ended_xids: bytes
     ended_ids: bytes
     reasons: _containers.RepeatedCompositeFieldContainer[Reason]
-    def __init__(self, last_number: _Optional[int] = ..., unfinished: _Optional[_Iterable[bytes]] = ..., ended_xids: _Optional[bytes] = ..., ended_ids: _Optional[bytes] = ..., reasons: _Optional[_Iterable[_Union[Reason, _Mapping]]] = ...) -> None: ...
+    results: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, last_number: _Optional[int] = ..., unfinished: _Optional[_Iterable[bytes]] = ..., ended_xids: _Optional[bytes] = ..., ended_ids: _Optional[bytes] = ..., reasons: _Optional[_Iterable[_Union[Reason, _Mapping]]] = ..., results: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class EndedResults(_message.Message):
+    __slots__ = ("key", "ended_ms", "results")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    ENDED_MS_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    ended_ms: int
+    results: _containers.RepeatedCompositeFieldContainer[StepResult]
+    def __init__(self, key: _Optional[str] = ..., ended_ms: _Optional[int] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ...) -> None: ...
 
 class Reason(_message.Message):
     __slots__ = ("key", "text")

@@ -149,10 +149,8 @@ def test_orders_prefer_the_process_then_the_application() -> None:
 
 
 def test_failures_pause_and_stick_until_a_new_worker_comes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pauses double, a new worker ends the pause, and the outcome is forgotten in time."""
+    """Pauses double, and a new worker ends the pause."""
     monkeypatch.setattr(limits, "STUCK_AFTER_MS", 10_000)
-    monkeypatch.setattr(limits, "ID_KEPT_MS", 5_000)
-    monkeypatch.setattr(limits, "FORGET_EVERY_MS", 2_000)
 
     async def body(registry: ssgovern.Registry, coordinator: Coordinator) -> None:
         async with working(registry, "stock", answer=lambda _: pb.RETRY) as orders:
@@ -161,8 +159,6 @@ def test_failures_pause_and_stick_until_a_new_worker_comes(monkeypatch: pytest.M
         assert (await coordinator.show("a")).transaction.stuck == "stock: <b>no</b>"
         async with working(registry, "stock", process="new"):
             assert (await coordinator.status("a", wait_s=1)).state == pb.COMMITTED
-        await asyncio.sleep(10)
-        assert (await coordinator.status("a")).state == pb.UNKNOWN
 
     run(body)
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
-from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+import pickle
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
 import pytest
 from call_cores import Ruled
-from nodes import config_of, run_world, serving
+from shops import Shop, in_a_shop
 from transacting import XID, coordinator_of
 from waiting import now, until
 
@@ -20,59 +19,9 @@ from ssgovern import InvalidArgumentError, Refused, Step
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext
 from ssgovern.capabilities.rules.sdk.counts import CallSpan
 from ssgovern.capabilities.telemetry.sdk.messages import add_span
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.capabilities.transactions.ids import shard_of_id
+from ssgovern.wire.pb import transactions_pb2 as pb
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReport
-
-
-class Shop:
-    """Resources that record each order that passes the barrier."""
-
-    def __init__(self, connect: Callable[[], ssgovern.Registry], db: sqlite3.Connection) -> None:
-        self.connect, self.db = connect, db
-        self.registry = connect()
-        db.execute("create table effects (what text)")
-        self.stock, self.money = self.resource("stock"), self.resource("money")
-
-    def resource(self, name: str) -> ssgovern.Resource:
-        resource = self.registry.resource(name)
-        for declare in (resource.do, resource.undo, resource.confirm):
-            declare(self.obey)
-
-        @resource.check
-        async def _(step: Step) -> bool:
-            async with step.barrier(self.db) as has_committed:
-                return has_committed
-
-        return resource
-
-    async def obey(self, step: Step) -> str:
-        async with step.barrier(self.db) as first:
-            if first:
-                self.note(f"{step.order} {step.resource}")
-                if step.json == "no":
-                    raise Refused("sold out")
-        return step.key
-
-    def note(self, what: str) -> None:
-        self.db.execute("insert into effects values (?)", (what,))
-
-    @property
-    def effects(self) -> list[str]:
-        return [what for (what,) in self.db.execute("select what from effects")]
-
-
-def in_a_shop(body: Callable[[Shop], Awaitable[None]]) -> Callable[[], None]:
-    """Make a test of a coroutine. The resources are declared before their client opens."""
-
-    async def life(runtime: SimRuntime) -> None:
-        async with serving(config_of("/data"), runtime) as stage:
-            address = f"127.0.0.1:{stage.ready.port}"
-            with closing(sqlite3.connect(":memory:")) as db:
-                shop = Shop(lambda: ssgovern.connect(address, runtime=runtime), db)
-                async with shop.registry:
-                    await body(shop)
-
-    return lambda: run_world(0, life)
 
 
 @in_a_shop
@@ -166,9 +115,88 @@ async def test_half_of_a_nested_block_never_commits(shop: Shop) -> None:
                     await shop.stock.join(1)
                     await shop.money.join("no")
 
-    with pytest.raises(Refused, match="was undone: sold out"):
+    with pytest.raises(Refused, match="was undone: money: sold out"):
         await outer()
     assert shop.effects == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_a_failed_try_that_its_caller_overlooks_never_commits(shop: Shop) -> None:
+    """The block's end names the try, whether it failed here, elsewhere or before its branch."""
+
+    async def overlooking(resource: ssgovern.Resource, payload: object) -> None:
+        async with shop.registry.transaction():
+            await shop.stock.join(1)
+            with suppress(Exception):
+                await resource.join(payload)
+
+    async with shop.connect() as other:
+        for resource, payload, words in (
+            (shop.money, "no", "money: sold out"),
+            (shop.resource("far", other), "no", "far: sold out"),
+            (shop.money, Decimal(1), "money: InvalidArgumentError"),
+        ):
+            with pytest.raises(Refused, match=f"was undone: {words}"):
+                await overlooking(resource, payload)
+    assert shop.effects == ["do stock", "undo stock"] * 3
+
+
+@in_a_shop
+async def test_a_try_that_has_not_ended_never_commits(shop: Shop) -> None:
+    """Its caller has stopped waiting, or its process has died."""
+
+    async def impatient() -> None:
+        async with shop.registry.transaction():
+            await shop.stock.join(1)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(slow.join(1), 1)
+
+    async with shop.connect() as other:
+        slow = other.resource("slow")
+        slow.undo(shop.obey), slow.confirm(shop.obey)
+
+        @slow.do
+        async def _(step: Step) -> None:
+            await asyncio.sleep(9)
+
+        with pytest.raises(Refused, match="the try of slow did not end"):
+            await impatient()
+    assert shop.effects == ["do stock", "undo stock"]
+
+
+@in_a_shop
+async def test_closing_the_client_leaves_a_saga_in_doubt(shop: Shop) -> None:
+    """The error is one that the docs say to repeat after, and still the one that 0.4 raised."""
+    async with shop.connect() as closing:
+        waiting = asyncio.create_task(closing.saga("order-1", [("absent", 1)]))
+        await asyncio.sleep(1)
+    with pytest.raises(ssgovern.UnavailableError, match="not known") as raised:
+        await waiting
+    assert isinstance(raised.value, ssgovern.ClosedError)
+    assert isinstance(pickle.loads(pickle.dumps(raised.value)), type(raised.value))
+    with pytest.raises(ssgovern.ClosedError) as again:
+        await closing.saga("order-1", [("absent", 1)])
+    assert not isinstance(again.value, ssgovern.UnavailableError)
+
+
+@in_a_shop
+async def test_keys_differ_between_namespaces(shop: Shop) -> None:
+    """They stay as they were in `default`, and in a saga that an older SDK has begun."""
+    keys: list[str] = []
+
+    async def note(step: Step) -> None:
+        keys.append(step.key)
+
+    for namespace in ("default", "eu"):
+        async with shop.connect(namespace=namespace) as registry:
+            registry.resource("card").do(note)
+            await registry.saga("new", [("card", 1)])
+            begin = pb.BeginRequest(namespace=namespace, pattern=pb.SAGA, id="old", timeout_ms=9000)
+            begin.steps.add(resource="card")
+            shard = shard_of_id(namespace, "old")
+            await coordinator_of(registry).ask("begin", begin, pb.Status, shard)
+            await registry.transaction_outcome("old", wait=9)
+    assert keys == ["new/1", "old/1", "new/1@eu", "old/1"]
 
 
 @in_a_shop
@@ -230,8 +258,7 @@ async def test_a_message_is_sent_only_if_its_block_commits(shop: Shop) -> None:
     assert [await send("paid"), await send("paid")] == ["committed"] * 2
     with pytest.raises(KeyError):
         await send("failed", KeyError())
-    with pytest.raises(Refused, match="new id"):
-        await send("failed")
+    assert (await shop.registry.transaction_outcome("failed")).state == "undone"
     assert shop.effects == ["paid", "do stock"]
 
 
@@ -266,7 +293,10 @@ async def test_cleaning_keeps_new_rows_and_those_of_unfinished_sagas(shop: Shop)
     await shop.registry.saga("open", [("stock", 1), ("absent", 1)], timeout=999, wait=1)
     with shop.db:
         shop.db.execute("update ssg_barrier set at = at - 8 * 86400 where tx != 'default ended-0'")
-        shop.db.execute("insert into ssg_barrier values ('default2 other', 1, 'done', 0)")
+        shop.db.execute(
+            "insert into ssg_barrier (tx, branch, state, at)"
+            " values ('default2 other', 1, 'done', 0)"
+        )
     assert await shop.registry.clean_barrier(shop.db) == 204
     kept = {tx for (tx,) in shop.db.execute("select tx from ssg_barrier")}
     assert kept == {"default ended-0", "default open", "default2 other"}

@@ -93,6 +93,10 @@ _OWN = {
     "cause_initiator": ("its initiator", "发起方"),
     "cause_deadline": ("its deadline", "超时"),
     "cause_worker": ("a worker's answer", "执行方的应答"),
+    "cause_reused": (
+        "a barrier that knows its id with other steps",
+        "屏障发现该 ID 已用于其他步骤",
+    ),
     "cause_operator": ("an operator", "运维人员"),
     "order_do": ("do", "执行"),
     "order_confirm": ("confirm", "确认"),
@@ -101,6 +105,10 @@ _OWN = {
     "restored": (
         "restored from a backup, which lacks later decisions",
         "从备份恢复，备份之后的决定已丢失",
+    ),
+    "may_have_committed": (
+        "This saga may have committed before. Aborting it takes that back.",
+        "此 Saga 之前可能已经提交。中止它会撤销那次提交。",
     ),
     "aborted": ("aborted by an operator", "被运维人员中止"),
     "timed_out": ("timed out after {what}", "超时，时限 {what}"),

@@ -1,73 +1,205 @@
 """The barrier: one row for each branch, written in the transaction of the business change.
 
 Every order first inserts the row, ignoring a conflict. That waits for any other order of the branch
-that is in progress, and needs no lock on a missing row. Invariants: a row goes from `done` to
-`undone` or `confirmed`, and never back; a block that ends without an error has committed.
+that is in progress, and needs no lock on a missing row. A row names the *run* that wrote it: an id
+runs again once the nodes have forgotten it, and when a dropped message is sent again.
+
+Invariants: a row goes from `done` to `undone` or `confirmed`, and only a message's own row goes
+back, for a later run; a block with work to do that ends without an error has committed; any other
+block has been rolled back; only an operator has a run undo another run's step.
 """
 
 from __future__ import annotations
 
-import re
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
-from ssgovern.capabilities.transactions.sdk.databases import (
-    MYSQL,
-    POSTGRESQL,
-    SQLITE,
-    LocalDatabase,
-)
+from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables, begin_with, ending
+from ssgovern.capabilities.transactions.sdk.databases import SQLITE, LocalDatabase
 from ssgovern.capabilities.transactions.sdk.values import Refused
+from ssgovern.wire.pb import transactions_pb2 as pb
 
-_COLUMNS = "branch bigint, state varchar(9) not null, at bigint not null, primary key (tx, branch)"
-CREATE = {
-    SQLITE: f"create table if not exists ssg_barrier (tx text, {_COLUMNS})",
-    POSTGRESQL: f'create table if not exists ssg_barrier (tx text collate "C", {_COLUMNS})',
-    # MySQL's text would take `Order-1` and `order-1` for the same id.
-    MYSQL: f"create table if not exists ssg_barrier (tx varbinary(512), {_COLUMNS}) engine=InnoDB",
+_logger = logging.getLogger("ssgovern.transactions")
+
+_ROWS = {
+    False: "select branch, state, at from ssg_barrier where tx = ?",
+    True: "select branch, state, at, began, steps, result from ssg_barrier where tx = ?",
 }
-_INTO = "into ssg_barrier (tx, branch, state, at) values (?, ?, ?, ?)"
-_INSERT = {
-    SQLITE: f"insert or ignore {_INTO}",
-    POSTGRESQL: f"insert {_INTO} on conflict do nothing",
-    MYSQL: f"insert ignore {_INTO}",
-}
-_STATE = "select state from ssg_barrier where tx = ? and branch = ?"
-_MOVE = "update ssg_barrier set state = ?, at = ? where tx = ? and branch = ? and state = 'done'"
+"""By whether the table is wide."""
+_OWN = " where tx = ? and branch = ?"
+_MOVE = f"update ssg_barrier set state = ?, at = ?{_OWN}"
+_KEEP_RESULT = f"update ssg_barrier set result = ?{_OWN}"
+_RENEW = (
+    f"update ssg_barrier set state = ?, at = ?, began = ?, steps = ?{_OWN}"
+    " and state = 'undone' and coalesce(began, ?) < ?"
+)
 _OLD = (
     "select distinct tx from ssg_barrier where tx > ? and tx < ? and at < ? order by tx limit 200"
 )
-_AFTER = {"undo": "undone", "confirm": "confirmed"}
-_NO_TABLE = re.compile(r"no such table: ssg_barrier|\b1146\b")
-_NO_TABLE_STATE = "42P01"
+_AFTER = {"do": "done", "undo": "undone", "confirm": "confirmed"}
+_CLOCKS_DIFFER_S = 1_800
+"""A row that names no run is of an earlier one if it is this much older than the present run."""
+
+
+@dataclass(slots=True)
+class Passage:
+    """One order's way through the barrier. The barrier sets `finding`, and may set `result`."""
+
+    order: str
+    resource: str
+    key: str
+    branch: int
+    began_ms: int = 0
+    """The run; 0 if the id cannot run again, or the node does not tell."""
+    checksum: int = 0
+    """Of the transaction's steps; 0 if it is not known."""
+    may_undo_any_run: bool = False
+    is_resent: bool = False
+    result: bytes = b""
+    finding: pb.Finding = pb.NO_FINDING
+    is_due: bool = False
+
+
+class _Row(NamedTuple):
+    branch: int
+    state: str
+    at_s: int
+    began_ms: int | None = None
+    checksum: int | None = None
+    result: str | None = None
 
 
 @asynccontextmanager
 async def guarded(
-    database: LocalDatabase, order: str, key: str, branch: int, now_s: int
+    database: LocalDatabase, tables: BarrierTables, passage: Passage, now_s: int
 ) -> AsyncIterator[bool]:
     """Run a block in a transaction with the branch's row; yield whether the order has work to do.
 
-    For `check`, yield whether the branch has committed. Raises Refused for a `do` that is late.
+    For `check`, yield whether the branch has committed. Raises Refused for a `do` that is late or
+    whose id had other steps, and for an `undo` of an earlier run's step.
     """
     database.check_idle()
-    row = key, branch, "done" if order == "do" else "undone", now_s
-    is_new = await _begin_with(database, _INSERT[database.dialect], *row) > 0
-    async with _ending(database):
+    order, own = passage.order, (passage.key, passage.branch)
+    values = (
+        "done" if order == "do" else "undone",
+        now_s,
+        passage.began_ms or None,
+        passage.checksum or None,
+    )
+    is_new, is_wide = await tables.begin_with_row(database, passage.resource, now_s, *own, *values)
+    async with ending(database, commit=False):
+        if not is_new and is_wide and not passage.branch and passage.began_ms:
+            # The nodes ignore an older release's check only for a message that is sent again.
+            unnamed = 0 if passage.is_resent else passage.began_ms
+            renewed = await database.run(_RENEW, *values, *own, unnamed, passage.began_ms)
+            is_new = renewed.changed > 0
         if is_new:
             is_due = order == "do"
-        elif order in _AFTER:
-            is_due = (await database.run(_MOVE, _AFTER[order], now_s, key, branch)).changed > 0
         else:
-            is_undone = await _state(database, key, branch) == "undone"
-            if is_undone and order == "do":
-                raise Refused("this step has already been undone")
-            is_due = order == "check" and not is_undone
-        yield is_due
-        # After an error that the block has caught, a commit may roll back without saying so.
-        if is_due and await _state(database, key, branch) != _AFTER.get(order, "done"):
-            raise RuntimeError("the database transaction was rolled back inside the barrier")
+            is_due = await _meet_row(database, passage, now_s, is_wide=is_wide)
+    passage.is_due = is_due
+    if is_new and order == "confirm":
+        _logger.warning("%s is confirmed, but its try has not passed the barrier", passage.key)
+    if order == "check":
+        async with ending(database):
+            yield is_due
+    elif is_due:
+        async with ending(database):
+            if order == "do":
+                passage.finding = pb.NOT_DONE
+            yield True
+            await _complete(database, passage, is_wide=is_wide)
+    else:
+        # The new row must stay, to reject a `do` that is still on its way.
+        async with ending(database):
+            pass
+        async with discarded(database):
+            yield False
+
+
+@asynccontextmanager
+async def discarded(database: LocalDatabase) -> AsyncIterator[None]:
+    """Run a block in a transaction that is rolled back."""
+    await database.begin()
+    is_visible = database.is_in_transaction()
+    async with ending(database, commit=False):
+        yield
+    if is_visible and not database.is_in_transaction():
+        _logger.error(
+            "a barrier block without work to do has ended its own transaction, so anything that it"
+            " wrote may have stayed: remove the commit from the block"
+        )
+    await database.end(commit=False)
+
+
+async def _meet_row(
+    database: LocalDatabase, passage: Passage, now_s: int, *, is_wide: bool
+) -> bool:
+    """Return what `guarded` yields for a branch whose row exists."""
+    order, own = passage.order, (passage.key, passage.branch)
+    # In MySQL, a plain select would also fix the snapshot that the block reads.
+    locks = order in ("undo", "confirm") and database.dialect != SQLITE
+    statement = f"{_ROWS[is_wide]} and branch = ?{' for update' * locks}"
+    rows = (await database.run(statement, *own)).rows
+    if not rows:
+        raise RuntimeError("the barrier's row was cleaned while its order ran")
+    row = _row_of(rows[0])
+    if row.state == "undone":
+        if order == "do":
+            passage.finding = pb.NOT_DONE
+            raise Refused("this step has already been undone")
+        return False
+    if _has_other_steps(row, passage):
+        if order == "do":
+            raise _reused(passage)
+        passage.finding = pb.OTHER_STEPS
+        return False
+    if row.result:
+        passage.result = row.result.encode()
+    if _is_of_earlier_run(row, passage):
+        passage.finding = pb.EARLIER_RUN
+        if order == "undo" and not passage.may_undo_any_run:
+            raise Refused(
+                "an earlier saga with this id has done this step, and may have committed: to keep"
+                " its effects, settle all branches; to take them back, abort"
+            )
+    if order in ("do", "check"):
+        return order == "check"
+    if row.state == "done":
+        await database.run(_MOVE, _AFTER[order], now_s, *own)
+    return row.state == "done"
+
+
+async def _complete(database: LocalDatabase, passage: Passage, *, is_wide: bool) -> None:
+    """Check a block that has done its work, and store its result."""
+    rows = [_row_of(each) for each in (await database.run(_ROWS[is_wide], passage.key)).rows]
+    # After an error that the block has caught, a commit may roll back without saying so.
+    if not any((e.branch, e.state) == (passage.branch, _AFTER[passage.order]) for e in rows):
+        raise RuntimeError("the database transaction was rolled back inside the barrier")
+    if passage.order != "do":
+        return
+    if any(each.state != "undone" and _has_other_steps(each, passage) for each in rows):
+        raise _reused(passage)
+    if passage.result and is_wide:
+        await database.run(_KEEP_RESULT, passage.result.decode(), passage.key, passage.branch)
+
+
+def _has_other_steps(row: _Row, passage: Passage) -> bool:
+    return bool(row.checksum and passage.checksum and row.checksum != passage.checksum)
+
+
+def _is_of_earlier_run(row: _Row, passage: Passage) -> bool:
+    if row.began_ms and passage.began_ms:
+        return row.began_ms != passage.began_ms
+    return row.at_s + _CLOCKS_DIFFER_S < passage.began_ms // 1000
+
+
+def _reused(passage: Passage) -> Refused:
+    passage.finding = pb.OTHER_STEPS
+    return Refused(f"the barrier of {passage.resource} knows this id with other steps")
 
 
 async def clean(
@@ -78,94 +210,33 @@ async def clean(
 ) -> int:
     """Delete a namespace's old rows, of those ids that `ended` returns; return their number."""
     database.check_idle()
-    await _begin_with(database, _STATE, "", 0)
+    await begin_with(database, _ROWS[False], "")
     await database.end(commit=True)
     prefix = after = f"{namespace} "
     deleted = 0
     while True:
         await database.begin()
-        async with _ending(database):
+        async with ending(database):
             rows = (await database.run(_OLD, after, f"{namespace}!", before_s)).rows
         if not rows:
             return deleted
-        keys = [_first(row) for row in rows]
+        keys = [_columns(row)[0] for row in rows]
         after = keys[-1]
         if ids := await ended([key.removeprefix(prefix) for key in keys]):
             delete = f"delete from ssg_barrier where at < ? and tx in ({', '.join('?' * len(ids))})"
             await database.begin()
-            async with _ending(database):
+            async with ending(database):
                 result = await database.run(delete, before_s, *(prefix + each for each in ids))
             deleted += result.changed
 
 
-async def _begin_with(database: LocalDatabase, statement: str, *values: object) -> int:
-    """Begin a transaction with a statement; return how many rows it changed. Creates the table."""
-
-    async def attempt() -> int:
-        await database.begin()
-        async with _ending(database, commit=False):
-            return (await database.run(statement, *values)).changed
-
-    try:
-        return await attempt()
-    except Exception as error:
-        if not _lacks_table(error):
-            raise
-    advice = ""
-    try:
-        await database.begin()
-        async with _ending(database):
-            await database.run(CREATE[database.dialect])
-    except Exception as error:  # noqa: BLE001 - another process may have created it meanwhile
-        advice = f"creating it failed ({error}); run as its owner: {CREATE[database.dialect]}"
-    try:
-        return await attempt()
-    except Exception as error:
-        if advice and _lacks_table(error):
-            raise RuntimeError(f"the table ssg_barrier is missing, and {advice}") from error
-        raise
+def _row_of(row: Any) -> _Row:
+    return _Row(*_columns(row))
 
 
-@asynccontextmanager
-async def _ending(database: LocalDatabase, *, commit: bool = True) -> AsyncIterator[None]:
-    """Roll back if the block or the commit fails. Their error wins over that of the rollback."""
-    try:
-        yield
-    except BaseException as error:
-        await _roll_back(database, error)
-        raise
-    if commit:
-        try:
-            await database.end(commit=True)
-        except BaseException as error:
-            if database.is_in_transaction():
-                await _roll_back(database, error)
-            raise
-
-
-async def _roll_back(database: LocalDatabase, cause: BaseException) -> None:
-    try:
-        await database.end(commit=False)
-    except Exception as error:  # noqa: BLE001 - reported with its cause
-        cause.add_note(f"the rollback failed too: {error!r}")
-
-
-async def _state(database: LocalDatabase, key: str, branch: int) -> str:
-    rows = (await database.run(_STATE, key, branch)).rows
-    return _first(rows[0]) if rows else ""
-
-
-def _first(row: Any) -> str:
-    """Return the only column of a row, whatever kind of rows the program has asked for."""
-    value = next(iter(row.values() if isinstance(row, Mapping) else row))
-    return value if isinstance(value, str) else bytes(value).decode()
-
-
-def _lacks_table(error: BaseException | None) -> bool:
-    """Whether an error, or the driver's error that it wraps, says that the table is missing."""
-    while error is not None:
-        state = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
-        if state == _NO_TABLE_STATE or _NO_TABLE.search(str(error).partition("\n")[0]):
-            return True
-        error = error.__cause__
-    return False
+def _columns(row: Any) -> list[Any]:
+    """Return the values of a row, whatever kind of rows the program has asked for."""
+    return [
+        bytes(each).decode() if isinstance(each, bytes | bytearray | memoryview) else each
+        for each in (row.values() if isinstance(row, Mapping) else row)
+    ]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
@@ -25,12 +26,19 @@ class BlockingTransactionCalls(ABC):
     saga = waits(TransactionCalls.saga)
     transaction_outcome = waits(TransactionCalls.transaction_outcome)
 
-    def resource(self, name: str) -> BlockingResource:
+    def resource(
+        self,
+        name: str,
+        *,
+        database: Callable[[], object] | None = None,
+        concurrency: int | None = None,
+        timeout: float | None = None,
+    ) -> BlockingResource:
         """Return a resource, whose decorators `do`, `undo` and `confirm` declare its handlers."""
         from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
 
         thread, inner = self._opened()
-        return BlockingResource(thread, participant_of(inner), name)
+        return BlockingResource(thread, participant_of(inner), name, database, concurrency, timeout)
 
     def transaction(self, name: str = "", *, timeout: float = 60.0) -> AbstractContextManager[str]:
         """Run a `with` block in a transaction that branches join, and yield its xid."""

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
 from typing import Any
 
 from ssgovern.blocking.thread import LoopThread
-from ssgovern.capabilities.transactions.sdk.either import OnLoop, resolved
-from ssgovern.capabilities.transactions.sdk.resources import (
-    Participant,
-    ResourceHandlers,
-    StepHandler,
-)
-from ssgovern.capabilities.transactions.sdk.step import OrderName
+from ssgovern.capabilities.transactions.sdk.either import OnLoop, resolved, run_now
+from ssgovern.capabilities.transactions.sdk.handlers import Connect
+from ssgovern.capabilities.transactions.sdk.participant import Participant
+from ssgovern.capabilities.transactions.sdk.resources import ResourceHandlers
+from ssgovern.capabilities.transactions.sdk.step import Step
 from ssgovern.capabilities.transactions.sdk.values import Steps
 
 
@@ -30,16 +28,26 @@ def through(thread: LoopThread) -> OnLoop:
 class BlockingResource(ResourceHandlers):
     """Something that takes part in transactions. See `ssgovern.Resource`."""
 
-    def __init__(self, thread: LoopThread, participant: Participant, name: str) -> None:
-        super().__init__(participant, name)
+    def __init__(
+        self,
+        thread: LoopThread,
+        participant: Participant,
+        name: str,
+        database: Connect | None = None,
+        concurrency: int | None = None,
+        timeout: float | None = None,
+    ) -> None:
         self._thread = thread
+        super().__init__(participant, name, database, concurrency, timeout)
 
-    def _declare(self, order: OrderName, handler: StepHandler) -> None:
-        self._thread.call_sync(lambda: self._participant.declare(self.name, order, handler))
+    def _on_loop(self, function: Callable[[], None]) -> None:
+        self._thread.call_sync(function)
 
     def join(self, payload: object = None) -> Any:
         """Add a TCC branch to the present transaction, run `do` here, and return its result."""
-        step = self._thread.call(self._participant.join(self.name, payload))
+        return run_now(self._participant.join(self.name, payload, self._try, through(self._thread)))
+
+    async def _try(self, step: Step) -> Any:
         result = self._participant.handler(self.name, "do")(step)
         return self._thread.call(resolved(result)) if inspect.isawaitable(result) else result
 

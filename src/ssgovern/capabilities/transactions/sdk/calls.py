@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING
 
@@ -9,7 +10,8 @@ from ssgovern.client.base import RegistryBase
 from ssgovern.client.capability import CapabilityClient, kept_with
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.transactions.sdk.resources import Participant, Resource
+    from ssgovern.capabilities.transactions.sdk.participant import Participant
+    from ssgovern.capabilities.transactions.sdk.resources import Resource
     from ssgovern.capabilities.transactions.sdk.values import Steps, TransactionOutcome
 
 
@@ -17,7 +19,7 @@ def participant_of(registry: RegistryBase) -> Participant:
     """Return the resources and transactions of a client."""
 
     def make() -> Participant:
-        from ssgovern.capabilities.transactions.sdk.resources import Participant
+        from ssgovern.capabilities.transactions.sdk.participant import Participant
 
         client = CapabilityClient("transactions", registry)
         participant = Participant(client)
@@ -30,14 +32,29 @@ def participant_of(registry: RegistryBase) -> Participant:
 class TransactionCalls(RegistryBase):
     """The transaction methods of `Registry`."""
 
-    def resource(self, name: str) -> Resource:
+    def resource(
+        self,
+        name: str,
+        *,
+        database: Callable[[], object] | None = None,
+        concurrency: int | None = None,
+        timeout: float | None = None,
+    ) -> Resource:
         """Return a resource, whose decorators `do`, `undo` and `confirm` declare its handlers.
 
         The client serves it while it is open. Every process that declares a name shares its orders.
+
+        `database` returns a connection, as `pool.acquire` and `engine.connect` do. Handlers then
+        take `(step, db)`, run inside `Step.barrier`, and are called only if they have work to do.
+
+        At most `concurrency` orders `do` run at once in this process, and as many others: by
+        default 16, or 64 if all handlers are `async def`. After `timeout` seconds a handler is
+        cancelled, or left to its thread, and its order is repeated. Without one, the handler goes
+        on, and another process may get the order after 15 s.
         """
         from ssgovern.capabilities.transactions.sdk.resources import Resource
 
-        return Resource(participant_of(self), name)
+        return Resource(participant_of(self), name, database, concurrency, timeout)
 
     async def saga(
         self,
@@ -63,8 +80,9 @@ class TransactionCalls(RegistryBase):
         """Run a block in a transaction that branches join, and yield its xid.
 
         Governed calls carry the xid. The end of the block commits, or raises Refused if the
-        transaction has been undone; an exception undoes it. Inside another transaction, the block
-        is a part of that one: its end commits nothing, and an exception undoes the whole.
+        transaction has been undone or a try has failed; an exception undoes it. Inside another
+        transaction, the block is a part of that one: its end commits nothing, and an exception
+        undoes the whole.
         """
         from ssgovern.capabilities.transactions.sdk.either import directly
 

@@ -13,20 +13,29 @@ from contextlib import asynccontextmanager
 
 from ssgovern.capabilities.transactions import progress, validation
 from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.ids import checksum_of
 from ssgovern.capabilities.transactions.sdk import barrier, context
+from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
 from ssgovern.capabilities.transactions.sdk.databases import database_of
 from ssgovern.capabilities.transactions.sdk.either import EitherWith, OnLoop
-from ssgovern.capabilities.transactions.sdk.step import Step
+from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
 from ssgovern.capabilities.transactions.sdk.values import (
     Refused,
     Steps,
     TransactionOutcome,
     TransactionState,
     encode_steps,
+    results_from,
 )
 from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient
-from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.errors import (
+    ClosedError,
+    NotFoundError,
+    RevisionConflictError,
+    SsGovernError,
+    in_doubt,
+)
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -47,8 +56,15 @@ _STATES: dict[int, TransactionState] = {
 class Initiator:
     """The transactions that one client begins. See `Registry` for each method's contract."""
 
-    def __init__(self, client: CapabilityClient) -> None:
-        self._client, self._coordinator = client, Coordinator(client)
+    def __init__(self, client: CapabilityClient, tables: BarrierTables) -> None:
+        self._client, self._coordinator, self._tables = client, Coordinator(client), tables
+        self._open: dict[str, str] = {}
+        """The xids whose blocks run here, each with the reason why it must not commit, if any."""
+
+    def spoil(self, xid: str, reason: str) -> None:
+        """Keep a block of this client from committing, even if the nodes learn of no failure."""
+        if self._open.get(xid) == "":
+            self._open[xid] = reason
 
     async def saga(
         self, saga_id: str, steps: Steps, timeout: float, wait: float | None, name: str
@@ -57,24 +73,34 @@ class Initiator:
         timeout_s = arguments.seconds("timeout", timeout)
         wait_s = timeout_s + _PHASE_TWO_S if wait is None else arguments.seconds("wait", wait)
         until_s = asyncio.get_running_loop().time() + wait_s
-        status = await self._coordinator.begin_steps(
-            self._checked(saga_id),
-            encode_steps(steps),
-            timeout_s,
-            name=arguments.text("name", name),
-            traceparent=context.traceparent(),
-            wait_s=wait_s,
-        )
-        context.mark_span(saga_id)
-        return await self._ended(status, until_s)
+        self._client.check_open()
+        status, was_open = None, not self._client.is_closed
+        try:
+            status = await self._coordinator.begin_steps(
+                self._checked(saga_id),
+                encode_steps(steps),
+                timeout_s,
+                name=arguments.text("name", name),
+                traceparent=context.traceparent(),
+                wait_s=wait_s,
+            )
+            context.mark_span(saga_id)
+            status = await self._ended(status, until_s)
+        except SsGovernError as error:
+            if status is None and not (was_open and isinstance(error, ClosedError)):
+                raise
+            raise in_doubt(error) from None
+        if status.cause == pb.REUSED:
+            raise _reused(saga_id)
+        return _outcome_of(status)
 
     async def outcome(self, transaction_id: str, wait: float) -> TransactionOutcome:
         """Return a transaction's outcome, after waiting for its end."""
         until_s = asyncio.get_running_loop().time() + arguments.seconds("wait", wait)
         status = await self._coordinator.status(self._checked(transaction_id))
-        return await self._ended(status, until_s)
+        return _outcome_of(await self._ended(status, until_s))
 
-    async def _ended(self, status: pb.Status, until_s: float) -> TransactionOutcome:
+    async def _ended(self, status: pb.Status, until_s: float) -> pb.Status:
         while status.state and status.state not in progress.ENDED:
             left_s = until_s - asyncio.get_running_loop().time()
             if left_s < 0.001:
@@ -83,7 +109,7 @@ class Initiator:
                 # The node does not wait for AT branches, so it may answer at once.
                 await asyncio.sleep(min(left_s, 0.02))
             status = await self._coordinator.status(status.id, wait_s=left_s)
-        return _outcome_of(status)
+        return status
 
     def _checked(self, transaction_id: str) -> str:
         validation.check_id(self._client.namespace, arguments.text("id", transaction_id))
@@ -104,6 +130,7 @@ class Initiator:
                 yield xid
             except BaseException as error:
                 # A caller that catches the error must not commit half of this block.
+                self.spoil(xid, reason_of(error))
                 try:
                     await on_loop(coordinator.decide(xid, commit=False, reason=reason_of(error)))
                 except SsGovernError as failure:
@@ -112,22 +139,28 @@ class Initiator:
             return
         xid = await on_loop(coordinator.begin(name, timeout_s, traceparent=context.traceparent()))
         context.mark_span(xid)
+        self._open[xid] = ""
         try:
             with context.inside(xid):
                 yield xid
+            if self._open[xid]:
+                raise Refused(f"transaction {xid} was undone: {self._open[xid]}")
         except BaseException as error:
             wait_s = _PHASE_TWO_S if isinstance(error, Exception) else 0.0
-            reason = reason_of(error)
+            reason = self._open[xid] or reason_of(error)
             try:
                 await on_loop(coordinator.decide(xid, commit=False, reason=reason, wait_s=wait_s))
             except SsGovernError as failure:
                 _logger.warning("transaction %s will be undone at its deadline: %s", xid, failure)
             raise
+        finally:
+            del self._open[xid]
         try:
             status = await on_loop(coordinator.decide(xid, commit=True, wait_s=_PHASE_TWO_S))
         except SsGovernError as failure:
-            failure.add_note(f"transaction {xid} may have committed: ask `transaction_outcome`")
-            raise
+            raised = in_doubt(failure) if isinstance(failure, ClosedError) else failure
+            raised.add_note(f"transaction {xid} may have committed: ask `transaction_outcome`")
+            raise raised from None
         if status.state == pb.UNKNOWN:
             raise NotFoundError(f"transaction {xid} ended long before its block did", id=xid)
         if not _outcome_of(status).committed:
@@ -138,48 +171,80 @@ class Initiator:
     ) -> EitherWith[bool]:
         """Return the block of a two-phase message, whose checks go to the resource `check`."""
         encoded, timeout_s = encode_steps(steps), arguments.seconds("timeout", timeout)
-        local = Step(self._client, self._checked(message_id), 0, check, "do")
+        self._checked(message_id)
+        checksum = checksum_of(check, (pb.Step(resource=r, payload=p) for r, p in encoded))
 
-        @asynccontextmanager
-        async def block(may_suspend: bool) -> AsyncIterator[bool]:
-            database_of(db, may_suspend=may_suspend).check_idle()
+        def step_of(status: pb.Status, order: OrderName) -> Step:
+            details = pb.Order(began_ms=status.began_ms, checksum=checksum)
+            step = Step(
+                self._client, message_id, 0, check, order, details=details, tables=self._tables
+            )
+            step.passage.is_resent = status.resent
+            return step
+
+        async def begin() -> pb.Status:
             parent = context.traceparent()
-            status = await on_loop(
+            status: pb.Status = await on_loop(
                 self._coordinator.begin_steps(
                     message_id, encoded, timeout_s, check_resource=check, traceparent=parent
                 )
             )
             context.mark_span(message_id)
-            if _outcome_of(status).undone:
-                raise Refused(f"message {message_id} has been dropped: send it with a new id")
+            return status
+
+        async def decide_after(error: Exception, status: pb.Status) -> None:
+            # A commit may fail and yet take effect, so only the barrier knows the decision.
             try:
-                async with local.barrier(db) as first:
-                    yield first
-            except Exception as error:
-                # A commit may fail and yet take effect, so only the barrier knows the decision.
+                async with step_of(status, "check").barrier(db) as done:
+                    has_committed = done
+            except Exception as failure:  # noqa: BLE001 - the block's own error is raised
+                _logger.warning("message %s will be checked later: %r", message_id, failure)
+                return
+            await on_loop(self._release(status, has_committed, reason_of(error)))
+            if has_committed:
+                error.add_note(f"message {message_id} has committed nevertheless")
+
+        @asynccontextmanager
+        async def block(may_suspend: bool) -> AsyncIterator[bool]:
+            database = database_of(db, may_suspend=may_suspend)
+            database.check_idle()
+            # The first run may be one that a check has ended, without the nodes knowing it yet.
+            for _ in range(2):
+                status = await begin()
+                if _outcome_of(status).undone:
+                    break
+                if _outcome_of(status).committed:
+                    # Its row may have been cleaned already.
+                    async with barrier.discarded(database):
+                        yield False
+                    return
+                local = step_of(status, "do")
                 try:
-                    async with Step(self._client, message_id, 0, check, "check").barrier(
-                        db
-                    ) as done:
-                        has_committed = done
-                except Exception as failure:  # noqa: BLE001 - the block's own error is raised
-                    _logger.warning("message %s will be checked later: %r", message_id, failure)
+                    async with local.barrier(db) as first:
+                        yield first
+                except Exception as error:
+                    await decide_after(error, status)
+                    if local.passage.finding == pb.OTHER_STEPS:
+                        raise _reused(message_id) from None
+                    if local.passage.is_due or local.passage.finding != pb.NOT_DONE:
+                        raise
                 else:
-                    await on_loop(self._release(message_id, has_committed, reason_of(error)))
-                raise
-            else:
-                await on_loop(self._release(message_id, has_committed=True))
+                    await on_loop(self._release(status, has_committed=True))
+                    return
+            raise Refused(f"message {message_id} has been dropped: send it with a new id")
 
         return EitherWith(block)
 
-    async def _release(self, message_id: str, has_committed: bool, reason: str = "") -> None:
+    async def _release(self, message: pb.Status, has_committed: bool, reason: str = "") -> None:
         try:
-            status = await self._coordinator.decide(message_id, commit=has_committed, reason=reason)
+            status = await self._coordinator.decide(
+                message.id, commit=has_committed, reason=reason, began_ms=message.began_ms
+            )
         except SsGovernError as error:
-            _logger.warning("message %s will be checked later: %s", message_id, error)
+            _logger.warning("message %s will be checked later: %s", message.id, error)
             return
-        if has_committed and not _outcome_of(status).committed:
-            _logger.error("message %s was dropped after its commit: %s", message_id, status.reason)
+        if has_committed and status.state != pb.OPEN and not _outcome_of(status).committed:
+            _logger.error("message %s was dropped after its commit: %s", message.id, status.reason)
 
     async def clean_barrier(
         self, db: object, days: float, resource: str, on_loop: OnLoop, *, may_suspend: bool
@@ -215,4 +280,15 @@ def reason_of(error: BaseException) -> str:
 
 def _outcome_of(status: pb.Status) -> TransactionOutcome:
     state = _STATES[status.state]
-    return TransactionOutcome(status.id, state, status.reason, status.refused_step, status.stuck)
+    results = results_from(status.results)
+    return TransactionOutcome(
+        status.id, state, status.reason, status.refused_step, status.stuck, results
+    )
+
+
+def _reused(transaction_id: str) -> RevisionConflictError:
+    return RevisionConflictError(
+        f"the id {transaction_id!r} has been used for other steps, as a barrier shows: choose"
+        " another",
+        id=transaction_id,
+    )

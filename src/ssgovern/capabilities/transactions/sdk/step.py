@@ -8,19 +8,36 @@ from contextlib import asynccontextmanager
 from typing import Any, Literal, TypeAlias
 
 from ssgovern.capabilities.transactions.ids import key_of
-from ssgovern.capabilities.transactions.sdk.barrier import guarded
+from ssgovern.capabilities.transactions.sdk.barrier import Passage, guarded
+from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
 from ssgovern.capabilities.transactions.sdk.databases import database_of
 from ssgovern.capabilities.transactions.sdk.either import EitherWith
+from ssgovern.capabilities.transactions.sdk.values import encode_result, results_from
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 OrderName: TypeAlias = Literal["do", "confirm", "undo", "check"]
+_NO_DETAILS = pb.Order()
 
 
 class Step:
     """One order for one branch of a transaction. It may arrive again, and a `do` may be late."""
 
-    __slots__ = ("_client", "_has_block", "number", "order", "payload", "resource", "transaction")
+    __slots__ = (
+        "_client",
+        "_details",
+        "_is_in_block",
+        "_tables",
+        "has_block",
+        "number",
+        "order",
+        "passage",
+        "payload",
+        "resource",
+        "transaction",
+    )
 
     def __init__(
         self,
@@ -30,15 +47,28 @@ class Step:
         resource: str,
         order: OrderName,
         payload: bytes = b"",
+        *,
+        details: pb.Order = _NO_DETAILS,
+        tables: BarrierTables | None = None,
     ) -> None:
-        self._client = client
-        self._has_block = False
+        self._client, self._details, self._tables = client, details, tables or BarrierTables()
+        self.has_block = self._is_in_block = False
         self.transaction = transaction
         """The id of the saga or message, or the xid."""
         self.number = number
         self.resource = resource
         self.order = order
         self.payload = payload
+        self.passage = Passage(
+            order,
+            resource,
+            key_of(client.namespace, transaction),
+            number,
+            began_ms=details.began_ms if details.mode == pb.STEP else 0,
+            checksum=details.checksum,
+            may_undo_any_run=details.overruled,
+            result=details.result,
+        )
 
     def __repr__(self) -> str:
         return f"<Step {self.order} {self.resource} of {self.key}>"
@@ -51,14 +81,40 @@ class Step:
     @property
     def key(self) -> str:
         """The same in all orders of this branch: an idempotency key for an outside service."""
-        return f"{self.transaction}/{self.number}"
+        namespace = self._client.namespace
+        is_scoped = self._details.scoped_keys and namespace != DEFAULT_NAMESPACE
+        return f"{self.transaction}/{self.number}" + f"@{namespace}" * is_scoped
+
+    @property
+    def results(self) -> dict[str, Any]:
+        """What the steps of this saga or message have returned so far, by resource."""
+        return results_from(self._details.results)
+
+    @property
+    def result(self) -> Any:
+        """What this branch's `do` has returned; None if it has failed or returned nothing.
+
+        A `do` that calls `barrier` sets it inside that block, instead of returning it.
+        """
+        return json.loads(self.passage.result) if self.passage.result else None
+
+    @result.setter
+    def result(self, value: object) -> None:
+        if self.order != "do" or (self.has_block and not self._is_in_block):
+            raise InvalidArgumentError(
+                "only a `do` sets `step.result`, and does so inside its barrier block if it has"
+                " one, so that a repeat gives the same",
+                field="result",
+            )
+        if self.passage.is_due or not self.has_block:
+            self.passage.result = encode_result(value)
 
     def barrier(self, db: object) -> EitherWith[bool]:
         """Run a `with` or `async with` block in a database transaction that takes effect once.
 
-        It yields false if the block must do nothing: the order is a repeat, or an `undo` or
-        `confirm` whose `do` never committed. A `do` after its `undo` raises Refused. For `check`,
-        it yields whether the message's block has committed.
+        It yields false, and is rolled back, if it has nothing to do: the order is a repeat, or an
+        `undo` or `confirm` whose `do` never committed. A `do` after its `undo` raises Refused. For
+        `check`, it yields whether the message's block has committed.
 
         `db` is a connection that is in no transaction: of a DB-API driver, asyncpg, SQLAlchemy
         (also a session) or Django. The block commits at its end, and an exception rolls it back.
@@ -69,17 +125,21 @@ class Step:
     @asynccontextmanager
     async def _block(self, db: object, *, may_suspend: bool) -> AsyncIterator[bool]:
         database = database_of(db, may_suspend=may_suspend)
-        if self._has_block:
+        if self.has_block:
             raise InvalidArgumentError(
                 "an order has one barrier block, because a second would be skipped as a repeat:"
                 " put all statements into one, and give another database a step of its own"
             )
-        key = key_of(self._client.namespace, self.transaction)
         now_s = self._client.runtime.wall_ms() // 1000
-        self._has_block = True
+        self.has_block = self._is_in_block = True
+        before = self.passage.result
         try:
-            async with guarded(database, self.order, key, self.number, now_s) as is_due:
+            async with guarded(database, self._tables, self.passage, now_s) as is_due:
                 yield is_due
         except BaseException:
-            self._has_block = False
+            self.has_block, self.passage.result = False, before
             raise
+        finally:
+            self._is_in_block = False
+        if self.passage.finding == pb.NOT_DONE:
+            self.passage.finding = pb.NO_FINDING

@@ -1,14 +1,16 @@
-"""The exception and the outcome that programs see, and the encoding of their payloads."""
+"""The exception and the outcome that programs see, and the encoding of payloads and results."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from dataclasses import dataclass, field
+from typing import Any, Literal, NoReturn, TypeAlias
 
+from ssgovern.capabilities.transactions import validation
 from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 Steps: TypeAlias = Iterable[tuple[str, object]]
 """Pairs of a resource's name and a payload: bytes, or any value that JSON can hold."""
@@ -26,6 +28,36 @@ class Refused(Exception):  # noqa: N818 - it is an answer, and no fault
     """
 
 
+class StepResults(dict[str, Any]):
+    """What steps have returned, by resource. A resource's second step is `NAME#2`, and so on."""
+
+    def __missing__(self, resource: str) -> NoReturn:
+        raise KeyError(
+            f"no result of {resource!r} is known, only of {list(self)}: that step has not run or"
+            " gave none, or the saga ended long ago; in a barrier block, set `step.result`"
+        )
+
+
+def results_from(results: Iterable[pb.StepResult]) -> StepResults:
+    """Decode results."""
+    return StepResults(
+        (each.resource + f"#{each.occurrence}" * (each.occurrence > 1), json.loads(each.value))
+        for each in results
+    )
+
+
+def encode_result(result: object) -> bytes:
+    """Return a result as JSON, and None as nothing. Raises unless it is small and fits JSON."""
+    try:
+        encoded = b"" if result is None else _to_json(result).encode()
+    except (TypeError, ValueError) as error:
+        raise InvalidArgumentError(
+            f"a result is a value that JSON can hold: {error}", field="result"
+        ) from None
+    validation.check_result(encoded)
+    return encoded
+
+
 @dataclass(frozen=True, slots=True)
 class TransactionOutcome:
     """How a transaction has ended, or how far it has come."""
@@ -38,6 +70,8 @@ class TransactionOutcome:
     refused_step: int = 0
     """The step that refused, counted from 1; else 0."""
     stuck: bool = False
+    results: dict[str, Any] = field(default_factory=StepResults, compare=False)
+    """What its steps have returned, by resource. The nodes keep only the newest results."""
 
     @property
     def committed(self) -> bool:
@@ -46,7 +80,7 @@ class TransactionOutcome:
 
     @property
     def undone(self) -> bool:
-        """Whether the decision is to undo. While the transaction is open, neither is true."""
+        """Whether the decision is to undo. In the states `open` and `unknown`, neither is true."""
         return self.state in ("undoing", "undone")
 
 

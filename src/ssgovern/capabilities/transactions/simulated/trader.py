@@ -109,7 +109,7 @@ class Trader(RawClient):
             word = pb.State.Name(status.state)
             self.checker.expect(status.state in possible, f"X1: {status.id} is {word}: {expected}")
 
-    async def _carry_out(self, order: pb.Order) -> tuple[pb.Result, str]:
+    async def _carry_out(self, order: pb.Order) -> pb.Answer:
         if expected := self._expected(order.id):
             self.checker.expect(
                 (order.kind, order.number) in expected.was_due,
@@ -118,11 +118,13 @@ class Trader(RawClient):
         await asyncio.sleep(self.rng.expovariate(20.0))
         draw = self.rng.random()
         if draw < 0.1 and not self.stage.is_calm:
-            return pb.RETRY, "not now"
+            return pb.Answer(result=pb.RETRY, reason="not now")
         may_refuse = order.kind == pb.CHECK or (
             order.kind == pb.DO and expected is not None and expected.pattern == pb.SAGA
         )
-        return (pb.REFUSED, "no") if may_refuse and draw > 0.8 else (pb.OK, "")
+        if may_refuse and draw > 0.8:
+            return pb.Answer(result=pb.REFUSED, reason="no")
+        return pb.Answer(result=pb.OK)
 
     def _expected(self, name: str) -> Expected | None:
         """Return a transaction as the log has it; None once the run has lost entries on purpose."""
