@@ -11,6 +11,7 @@ from pages import INSTALLED
 SOURCES, BUILT = Path(__file__).parent / "seata", INSTALLED / "seata"
 _BUILDS = {
     "oldest": ("scenes", "-Dseata.group=io.seata", "-Dseata=1.4.2", "-Djackson=2.13.5"),
+    "middle": ("scenes", "-Dseata=2.5.0"),
     "newest": ("scenes",),
     "bank": ("bank",),
 }

@@ -49,6 +49,7 @@ SCENES = {
     "xa-commit returned []": 90,
     "xa-rollback threw []": 100,
     "xa-failed threw []": 100,
+    "xa-lost threw [lost]": 100,
 }
 """What each scene prints, and the balance that it leaves of 100."""
 
@@ -148,7 +149,7 @@ def jdbc(database: Database) -> str:
 
 @pytest.mark.parametrize(
     ("build", "kind", "registry"),
-    [("oldest", "postgresql", "file"), ("newest", "mysql", "consul")],
+    [("oldest", "postgresql", "file"), ("middle", "mysql", "file"), ("newest", "mysql", "consul")],
 )
 def test_at_tcc_and_xa_commit_and_roll_back(
     site: Site, build: str, kind: str, registry: str
@@ -176,7 +177,7 @@ def test_at_tcc_and_xa_commit_and_roll_back(
     assert [each for (each,) in at.run(balances) + xa.run(balances)] == list(SCENES.values())
     (dirty,) = site.unfinished()
     # 1.4.2 asks for retries for ever, so its transaction is stuck only after five minutes.
-    assert dirty.status.stuck == (build == "newest")
+    assert dirty.status.stuck == (build != "oldest")
 
     async def settle() -> None:
         async with site.cluster.connect(namespace="default") as sdk:

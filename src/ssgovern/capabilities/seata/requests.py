@@ -7,6 +7,7 @@ A response of another type makes every client repeat the commit, and finally thr
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -24,6 +25,8 @@ from ssgovern.errors import (
 )
 from ssgovern.wire.pb import transactions_pb2 as pb
 
+_logger = logging.getLogger("ssgovern.node")
+
 MODES: dict[int, pb.Mode] = {wire.AT: pb.AT, wire.TCC: pb.TCC, wire.XA: pb.XA}
 _READS_STATUS = (1, 7)
 _DEFAULT_TIMEOUT_MS = 60_000
@@ -35,6 +38,7 @@ _FAILURES: dict[int, Code] = {
     Type.REPORT: Code.REPORT_FAILED,
     Type.CHECK_LOCKS: Code.CHECK_FAILED,
 }
+_FAILED = (BranchStatus.PHASE_ONE_FAILED, BranchStatus.PREPARE_FAILED)
 _OTHER_TYPE: dict[int, Type] = {Type.COMMIT: Type.ROLLBACK, Type.ROLLBACK: Type.COMMIT}
 
 
@@ -114,6 +118,10 @@ class ClientRequests:
         status = await self._coordinator.decide(_xid(xid), commit=True, wait_s=limits.EFFECT_S)
         if status.state in (pb.COMMITTING, pb.COMMITTED):
             return wire.success(Type.COMMIT, Status.COMMITTED)
+        if status.cause == pb.WORKER:
+            # The response has no room for a reason.
+            application = self._client.application
+            _logger.warning("%s could not commit %s: %s", application, xid, status.reason)
         if self._client.version < _READS_STATUS:
             return wire.success(Type.ROLLBACK, _status_of(status))
         # Clients throw only for these statuses, so every undone transaction has "timed out".
@@ -168,7 +176,7 @@ class ClientRequests:
         return wire.success(Type.CHECK_LOCKS, lock is None)
 
     async def _report(self, xid: str, number: int, status: int, payload: bytes) -> bytes:
-        skip = status in (BranchStatus.PHASE_ONE_FAILED, BranchStatus.READ_ONLY)
+        skip = status in (*_FAILED, BranchStatus.READ_ONLY)
         if skip or payload:
             # Clients leave the report's resource empty.
             seen = await self._coordinator.show(_xid(xid))
@@ -176,8 +184,17 @@ class ClientRequests:
             if branch is None:
                 raise NotFoundError(f"transaction {xid} has ended, or has no branch {number}")
             self._check_announced(branch.resource)
+            # From 2.4 on, XA prepares when its connection closes, and Spring swallows that error.
+            # The caller of a failed AT branch sees the error, and may have tried again.
+            is_lost = status in _FAILED and branch.mode == pb.XA
+            failure = f"the XA branch of {branch.application} failed or could not prepare"
             await self._coordinator.report(
-                xid, number, branch.resource, skip=skip, payload=payload or None
+                xid,
+                number,
+                branch.resource,
+                skip=skip,
+                payload=payload or None,
+                failure=failure if is_lost else "",
             )
         return wire.success(Type.REPORT)
 

@@ -82,6 +82,7 @@ class BranchStatus(IntEnum):
     CONFIRM_UNKNOWN_XA = 11
     UNDO_UNKNOWN_XA = 12
     READ_ONLY = 13
+    PREPARE_FAILED = 15
 
 
 class Code(IntEnum):

@@ -50,7 +50,7 @@ async def until(holds: Callable[[], object]) -> None:
 
 
 def test_branches_are_confirmed_in_order_and_undone_in_reverse(tmp_path: Path) -> None:
-    """Orders carry the joined or reported payload, and a branch that failed gets none."""
+    """Orders carry the joined or reported payload, and an AT branch that failed gets none."""
 
     async def body(_: Served, port: int) -> None:
         async with connected(port, DATABASE) as client:
@@ -58,7 +58,7 @@ def test_branches_are_confirmed_in_order_and_undone_in_reverse(tmp_path: Path) -
             for decision, order_type, step in ((Type.COMMIT, 3, 1), (Type.ROLLBACK, 5, -1)):
                 xid = await client.begin(name="order(" + "茶" * 200 + "\n)")
                 assert xid.startswith(f"127.0.0.1:{port}:")
-                joins = (("stock", wire.TCC), (DATABASE, wire.XA), (DATABASE, wire.XA))
+                joins = (("stock", wire.TCC), (DATABASE, wire.XA), (DATABASE, wire.AT))
                 tcc, xa, failed = [(await client.join(xid, "", *one)).fields[0] for one in joins]
                 for number, status, payload in ((tcc, 1, b"{}"), (failed, 3, b""), (xa, 2, b"")):
                     report = await client.ask(Type.REPORT, xid, number, status, "", payload, 0)
@@ -76,6 +76,27 @@ def test_branches_are_confirmed_in_order_and_undone_in_reverse(tmp_path: Path) -
                 assert (await client.join(xid)).code == Code.NOT_OPEN
 
     with_port(tmp_path, body)
+
+
+def test_an_xa_branch_that_could_not_prepare_undoes_the_commit(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Clients report that as 3 or 15. A read-only branch is harmless, and the log has the cause."""
+
+    async def body(served: Served, port: int) -> None:
+        for version, status in (("1.4.2", 3), ("2.5.0", 3), ("2.7.0", 15), ("2.5.0", 13)):
+            async with connected(port, DATABASE, version=version) as client:
+                xid, commits = await client.begin(), status == 13
+                sound, lost = [(await client.join(xid, mode=wire.XA)).fields[0] for _ in range(2)]
+                await client.ask(Type.REPORT, xid, lost, status, "", b"", wire.XA)
+                assert await client.status(xid) == Status.OPEN
+                assert await client.commits(xid) == commits
+                await until_status(client, xid, Status.COMMITTED if commits else Status.UNDONE)
+                order = Type.CONFIRM if commits else Type.UNDO
+                assert [(each.type, each.number) for each in client.orders] == [(order, sound)]
+
+    with_port(tmp_path, body)
+    assert caplog.text.count(f"{DATABASE}: the XA branch of shop failed or could not prepare") == 3
 
 
 def test_a_commit_that_did_not_happen_never_looks_like_success(

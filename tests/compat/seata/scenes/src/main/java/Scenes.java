@@ -57,6 +57,22 @@ public class Scenes {
 
     static void pay(DataSource source) throws SQLException { sql(source, "update account set balance = balance - 10 where id = " + account); }
 
+    /** Loses the connection before the prepare, and swallows the error as Spring does when it closes one. */
+    static void bookAndLose(DataSource source, DataSource plain) {
+        boolean isMysql = plain instanceof MysqlDataSource;
+        try (Connection connection = source.getConnection()) {
+            connection.setAutoCommit(false);
+            Statement statement = connection.createStatement();
+            statement.execute("insert into ledger values ('lost', 10)");
+            ResultSet id = statement.executeQuery(isMysql ? "select connection_id()" : "select pg_backend_pid()");
+            id.next();
+            sql(plain, (isMysql ? "kill %d" : "select pg_terminate_backend(%d, 60000)").formatted(id.getLong(1)));
+            connection.commit();
+        } catch (SQLException swallowed) {
+            calls.add("lost");
+        }
+    }
+
     static void refuse() { throw new IllegalStateException("refused"); }
 
     static void untilNotOpen() throws Exception {
@@ -107,6 +123,7 @@ public class Scenes {
         scene("xa-commit", other, () -> global.run(() -> pay(xa)));
         scene("xa-rollback", other, () -> global.run(() -> { pay(xa); refuse(); }));
         scene("xa-failed", other, () -> global.run(() -> sql(xa, "insert into account values (" + account + ", 0)")));
+        scene("xa-lost", other, () -> global.run(() -> { pay(xa); bookAndLose(xa, other); }));
         System.out.println("done: yes");
         Thread.sleep(Long.MAX_VALUE);
     }
