@@ -2,17 +2,23 @@
 
 A *vault* serves the accounts in one database, and a *teller* makes transfers between two vaults as
 sagas, TCC transactions and messages. Every change of a balance also adds a row to `moves`.
+
+The programs make ordinary mistakes. East's blocks ignore the barrier's flag. A teller overlooks a
+try that fails, meets database errors in the blocks of messages, and repeats old transfers, also
+with other amounts.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import random
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import asyncpg
@@ -74,8 +80,8 @@ async def east(nodes: str, url: str) -> AsyncIterator[tuple[ssgovern.Registry, a
     @accounts.undo
     @accounts.confirm
     async def _(step: Step) -> None:
-        async with pool.acquire() as db, step.barrier(db) as first:
-            if first and (change := change_of(step)):
+        async with pool.acquire() as db, step.barrier(db):
+            if change := change_of(step):
                 await book(db, change)
 
     @accounts.check
@@ -95,17 +101,16 @@ def west(nodes: str, url: str, port: str) -> None:
     engine = sqlalchemy.create_engine(url.replace("mysql", "mysql+pymysql") + "?ssl_disabled=true")
     registry = ssgovern.blocking.connect(nodes, timeout=30)
     registry.open()
-    accounts = registry.resource("west")
+    accounts = registry.resource("west", database=engine.connect)
 
     @accounts.do
     @accounts.undo
     @accounts.confirm
-    def _(step: Step) -> None:
-        with engine.connect() as db, step.barrier(db) as first:
-            if first and (change := change_of(step)):
-                if not db.exec_driver_sql(change[0]).rowcount:
-                    raise Refused("no funds")
-                db.exec_driver_sql(change[1])
+    def _(step: Step, db: sqlalchemy.Connection) -> None:
+        if change := change_of(step):
+            if not db.exec_driver_sql(change[0]).rowcount:
+                raise Refused("no funds")
+            db.exec_driver_sql(change[1])
 
     app = flask.Flask("west")
 
@@ -113,7 +118,9 @@ def west(nodes: str, url: str, port: str) -> None:
     def join() -> tuple[str, int]:
         try:
             accounts.join(flask.request.json)
-        except (Refused, ssgovern.SsGovernError) as error:
+        except Refused as error:
+            return str(error), 402
+        except ssgovern.SsGovernError as error:
             return str(error), 409
         return "", 200
 
@@ -128,35 +135,62 @@ async def east_vault(nodes: str, url: str) -> None:
         await asyncio.Event().wait()
 
 
-async def teller(nodes: str, url: str) -> None:
+async def teller(nodes: str, url: str, queue: str) -> None:
     """Make transfers; print each one's kind, id and outcome as it was told. Also a vault."""
     import httpx
 
+    history = Path(queue)
+    history.touch()
+
     async def saga(debit: Any, credit: Any) -> bool:
-        first, second = random.sample(("east", "west"), 2)
+        first, second = ("east", "west") if debit["transfer"] < "8" else ("west", "east")
         steps = [(first, debit), (second, credit)]
         outcome = await registry.saga(debit["transfer"], steps, timeout=TIMEOUT_S)
-        if not (outcome.committed or outcome.undone):
+        if outcome.state not in ("committed", "undone"):
             raise TimeoutError
         return outcome.committed
 
     async def tcc(*moves: Any) -> bool:
         here, there = random.sample(moves, 2)
         async with registry.transaction("transfer", timeout=TIMEOUT_S):
-            await accounts.join(here)
-            if (await http.post("http://west/join", json=there)).status_code != 200:
-                raise Refused("west said no")
+            with suppress(Refused):
+                await accounts.join(here)
+            # Only a failure before the join leaves no trace in the transaction.
+            if (await http.post("http://west/join", json=there)).status_code not in (200, 402):
+                raise Refused("west has not joined")
         return True
 
     async def message(debit: Any, credit: Any) -> bool:
-        async with (
-            pool.acquire() as db,
-            accounts.message(debit["transfer"], [("west", credit)], db, timeout=TIMEOUT_S),
-        ):
-            await book(db, statements(debit, debit["amount"], may_refuse=True))
+        for divisor in (random.randrange(3), 1):
+            with suppress(asyncpg.DivisionByZeroError):
+                async with (
+                    pool.acquire() as db,
+                    accounts.message(debit["transfer"], [("west", credit)], db, timeout=TIMEOUT_S),
+                ):
+                    await book(db, statements(debit, debit["amount"], may_refuse=True))
+                    await db.execute(f"select 1 / {divisor}")
+                break
         return True
 
     kinds: list[Callable[[Any, Any], Awaitable[bool]]] = [saga, saga, tcc, message]
+
+    async def repeat(moves: list[Any]) -> str:
+        """Send a saga again, as a queue does; return what its initiator is told."""
+        if random.random() < 0.8:
+            return "committed" if await saga(*moves) else "undone"
+        try:
+            await saga(*({**each, "amount": 2 * each["amount"]} for each in moves))
+        except ssgovern.RevisionConflictError:
+            return "reused"
+        return "unknown"
+
+    async def repeats() -> None:
+        while True:
+            await asyncio.sleep(0.1)
+            if sagas := history.read_text().split("\n")[:-1]:
+                moves = json.loads(random.choice(sagas))
+                with suppress(ssgovern.SsGovernError, TimeoutError):
+                    os.write(1, f"repeat {moves[0]['transfer']} {await repeat(moves)}\n".encode())
 
     async def transfers() -> None:
         while True:
@@ -174,6 +208,9 @@ async def teller(nodes: str, url: str) -> None:
                 told = "unknown"
                 await asyncio.sleep(0.2)
             os.write(1, f"{kind.__name__} {name} {told}\n".encode())
+            if kind is saga and told != "unknown":
+                with history.open("a") as file:
+                    file.write(json.dumps(moves) + "\n")
 
     async with (
         east(nodes, url) as (registry, pool),
@@ -183,6 +220,7 @@ async def teller(nodes: str, url: str) -> None:
         accounts = registry.resource("east")
         for _ in range(6):
             tasks.create_task(transfers())
+        tasks.create_task(repeats())
 
 
 def _end_with_the_test() -> None:

@@ -1,5 +1,6 @@
 """A bank of two real databases, whose nodes, tellers and vaults are killed and paused.
 
+Its programs make the mistakes that `bank_programs` lists, and its nodes forget ids after seconds.
 `BANK_TRANSFERS=5000 BANK_SEED=7 pytest -s --timeout 0` makes a longer run.
 """
 
@@ -12,15 +13,19 @@ import signal
 import subprocess
 import sys
 from collections import Counter, defaultdict
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import bank_programs
 import databases
+import pytest
 from clusters import Cluster, is_whole, until_status
 from processes import NodeProcess, free_port
 from transacting import coordinator_of
 from waiting import until
+
+from ssgovern.wire.pb import transactions_pb2 as pb
 
 TRANSFERS = int(os.environ.get("BANK_TRANSFERS", "400"))
 SEED = int(os.environ.get("BANK_SEED", "0"))
@@ -52,6 +57,14 @@ class BankProgram:
         self._process.kill()
         with self._process:
             self._process.wait()
+
+
+@pytest.fixture
+def three(tmp_path: Path) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path, 3, 0, "--transactions-ids-kept-days", "0.00002")
+    cluster.start()
+    yield cluster
+    cluster.kill()
 
 
 def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: Path) -> None:
@@ -96,7 +109,15 @@ def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: 
                 each.kill()
             coordinator = coordinator_of(registry)
             async with asyncio.timeout(200):
-                while any(each.total for each in await coordinator.listings("list")):
+                while left := [
+                    seen
+                    for listing in await coordinator.listings("list", limit=100)
+                    for seen in listing.transactions
+                ]:
+                    for each in (each for each in left if each.status.stuck):
+                        # A block that ignores its flag has refused a repeat of its own withdrawal.
+                        assert each.transaction.repeated, each
+                        await coordinator.intervene(each.status.id, pb.InterveneRequest.SETTLE)
                     await asyncio.sleep(0.2)
 
     with ExitStack() as stack:
@@ -104,7 +125,10 @@ def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: 
         west = stack.enter_context(databases.mariadb())
         for each in (east, west):
             each.run(*bank_programs.TABLES)
-        tellers = [BankProgram(tmp_path, "teller", nodes, east.url) for _ in range(2)]
+        tellers = [
+            BankProgram(tmp_path, "teller", nodes, east.url, str(tmp_path / "queue"))
+            for _ in range(2)
+        ]
         vaults = [
             BankProgram(tmp_path, "east", nodes, east.url),
             BankProgram(tmp_path, "west", nodes, west.url, str(free_port())),
@@ -122,5 +146,6 @@ def test_the_sum_never_changes_and_nothing_stays_open(three: Cluster, tmp_path: 
     assert sum(balances) == 2 * bank_programs.ACCOUNTS * bank_programs.BALANCE
     assert {name: sides for name, sides in moved.items() if sum(sides)} == {}
     for kind, name, outcome in told():
-        assert outcome in ("unknown", "committed" if moved[name][0] else "undone"), (kind, name)
-    assert all(outcomes[kind, "committed"] for kind in ("saga", "tcc", "message"))
+        right = "committed" if moved[name][0] else "undone"
+        assert outcome in ("unknown", "reused", right), (kind, name)
+    assert all(outcomes[kind, "committed"] for kind in ("saga", "tcc", "message", "repeat"))
