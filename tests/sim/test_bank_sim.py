@@ -18,6 +18,7 @@ from functools import partial
 from typing import Any
 
 import pytest
+from simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern import Refused, Step
@@ -26,33 +27,15 @@ from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.sdk import barrier
 from ssgovern.capabilities.transactions.sdk.barrier_table import ending
 from ssgovern.capabilities.transactions.sdk.initiating import Initiator
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 
-ADDRESSES = "n1:7420,n2:7420,n3:7420"
+SETTINGS = {"transactions.ids_kept_days": "0.0001"}
 VAULTS = ("east", "west")
 _TIMEOUT_S = 3.0
 _FAULTS = 10
 Move = dict[str, Any]
-
-
-async def run_node(number: int, runtime: SimRuntime) -> None:
-    flags: dict[str, str | bool | None] = {
-        "cluster.candidates": "1@n1:7420,2@n2:7420,3@n3:7420",
-        "cluster.secret": "KqWm3-zR8vLp0-Xc7Tn2-Hd5Yb9",
-        "node.id": str(number),
-        "node.name": f"n{number}",
-        "data_dir": "data",
-        "listen.host": "0.0.0.0",
-        "listen.insecure": True,
-        "http.port": "0",
-        "storage.segment_bytes": str(1 << 20),
-        "transactions.ids_kept_days": "0.0001",
-    }
-    await Node(load_config(None, {}, flags), runtime, on_ready=lambda _: None).run()
 
 
 class Bank:
@@ -205,7 +188,7 @@ def faults_of(seed: int) -> list[str]:
         bank = Bank(seed, databases)
         stack.enter_context(few_shards(8))
         world = stack.enter_context(World(seed))
-        nodes = [world.process(f"n{n}", partial(run_node, n)) for n in (1, 2, 3)]
+        nodes = [world.process(f"n{n}", partial(run_node, n, SETTINGS)) for n in (1, 2, 3)]
         vaults = [world.process(each, partial(bank.vault, each)) for each in VAULTS]
         tellers = [world.process(f"teller{n}", bank.teller) for n in range(3)]
         office = world.process("office", bank.branch_office)

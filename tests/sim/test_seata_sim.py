@@ -11,36 +11,17 @@ from functools import partial
 
 import pytest
 from seata_clients import DATABASE, Client, Order, connected, obey
+from simulated_nodes import run_node
 
 from ssgovern.capabilities.seata import wire
 from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.capabilities.seata.wire import Type
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
-from ssgovern.node.server import serve_protocols
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 
 NODES = (1, 2, 3)
-
-
-async def run_node(number: int, runtime: SimRuntime) -> None:
-    flags: dict[str, str | bool | None] = {
-        "cluster.candidates": "1@n1:7420,2@n2:7420,3@n3:7420",
-        "cluster.secret": "KqWm3-zR8vLp0-Xc7Tn2-Hd5Yb9",
-        "node.id": str(number),
-        "node.name": f"n{number}",
-        "data_dir": "data",
-        "listen.host": "0.0.0.0",
-        "listen.insecure": True,
-        "http.port": "0",
-        "seata.host": "0.0.0.0",
-        "seata.port": "8091",
-        "storage.segment_bytes": str(1 << 20),
-    }
-    config = load_config(None, {}, flags)
-    await Node(config, runtime, on_ready=lambda _: None, serve_protocols=serve_protocols).run()
+SETTINGS = {"seata.host": "0.0.0.0", "seata.port": "8091"}
 
 
 class Shop:
@@ -97,7 +78,7 @@ def test_every_branch_gets_the_outcome_that_its_initiator_saw(
     monkeypatch.setattr(SeataSettings, "allows", lambda *_: True)
     with few_shards(8), World(seed) as world:
         shop, versions = Shop(seed), ("1.4.2", "1.8.0", "2.6.0")
-        nodes = [world.process(f"n{n}", partial(run_node, n)) for n in NODES]
+        nodes = [world.process(f"n{n}", partial(run_node, n, SETTINGS)) for n in NODES]
         clients = [world.process(f"c{n}", partial(shop.run, n, versions[n - 1])) for n in NODES]
 
         def until(holds: Callable[[], bool]) -> None:

@@ -1,0 +1,30 @@
+"""The nodes of a simulated cluster of three, for tests that bring their own clients."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ssgovern.node.config.load import load_config
+from ssgovern.node.node import Node
+from ssgovern.node.server import serve_protocols
+from ssgovern.sim.world.runtime import SimRuntime
+
+ADDRESSES = "n1:7420,n2:7420,n3:7420"
+
+
+async def run_node(number: int, settings: Mapping[str, str], runtime: SimRuntime) -> None:
+    """Run the node of the process `nNUMBER`."""
+    flags: dict[str, str | bool | None] = {
+        "cluster.candidates": "1@n1:7420,2@n2:7420,3@n3:7420",
+        "cluster.secret": "KqWm3-zR8vLp0-Xc7Tn2-Hd5Yb9",
+        "node.id": str(number),
+        "node.name": f"n{number}",
+        "data_dir": "data",
+        "listen.host": "0.0.0.0",
+        "listen.insecure": True,
+        "http.port": "0",
+        "storage.segment_bytes": str(1 << 20),
+        **settings,
+    }
+    config = load_config(None, {}, flags)
+    await Node(config, runtime, on_ready=lambda _: None, serve_protocols=serve_protocols).run()
