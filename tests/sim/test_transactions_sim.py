@@ -44,6 +44,7 @@ _BUGS: dict[str, tuple[object, str, object]] = {
     "undo in the order of joining": (progress, "due", _undoes_oldest_first),
     "confirm before the decision": (progress, "due", _confirms_early),
     "the last decision wins": (Transactions, "_decide", _last_decision_wins),
+    "a branch that is not ready commits": (progress, "why_it_cannot_commit", lambda _: ""),
     "locks exclude nobody": (Transactions, "conflict", lambda *_: None),
     "snapshots lack transactions": (FrozenTransactions, "pieces", lambda _self: iter(())),
     "a new primary resumes nothing": (

@@ -26,6 +26,8 @@ class Expected:
     joined: dict[int, pb.Branch] = field(default_factory=dict)
     commits: bool | None = None
     is_checking: bool = False
+    unready: set[int] = field(default_factory=set)
+    """The branches that have failed in phase one, or have promised a report and not sent it."""
     was_due: set[tuple[int, int]] = field(default_factory=set)
     """Every order that committed entries have ever made due, as kind and branch."""
 
@@ -108,23 +110,30 @@ class TransactionsLedger:
 
     def _change(self, expected: Expected, entry: pb.Entry) -> None:
         if entry.HasField("report"):
+            if entry.version and entry.report.failure:
+                expected.unready.add(entry.report.number)
+            elif entry.report.tried:
+                expected.unready.discard(entry.report.number)
             if entry.report.skip and entry.report.number in expected.waiting:
                 expected.waiting.remove(entry.report.number)
         elif expected.commits is not None:
             return
         elif entry.HasField("join"):
-            self._join(expected, entry.join.branch, entry.number_min)
+            self._join(expected, entry)
         elif expected.pattern == pb.MESSAGE and entry.decide.cause == pb.DEADLINE:
             expected.is_checking = True
         else:
-            expected.decide(commit=entry.decide.commit)
+            expected.decide(commit=entry.decide.commit and not expected.unready)
 
-    def _join(self, expected: Expected, branch: pb.Branch, number_min: int) -> None:
+    def _join(self, expected: Expected, entry: pb.Entry) -> None:
+        branch = entry.join.branch
         rows = {(branch.resource, row) for row in branch.rows}
         others = (each for each in self.transactions.values() if each is not expected)
         is_repeat = any(each.join_key == branch.join_key for each in expected.joined.values())
         if not is_repeat and not any(rows & each.rows() for each in others):
-            number = self._number(number_min)
+            number = self._number(entry.number_min)
+            if entry.version and entry.join.will_report:
+                expected.unready.add(number)
             expected.joined[number] = branch
             expected.waiting.append(number)
 

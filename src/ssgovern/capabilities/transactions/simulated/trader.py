@@ -11,6 +11,7 @@ It compares each response and order with the committed log:
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.ids import TRANSACTIONS, shard_of_id
@@ -84,15 +85,20 @@ class Trader(RawClient):
         for joins in range(1, rng.randint(2, 4)):
             resource, mode = rng.choice(_RESOURCES), rng.choice((pb.TCC, pb.AT, pb.AT))
             rows = rng.sample(_ROWS, 2) if mode == pb.AT else []
-            joined = await coordinator.join(xid, resource, mode, rows=rows, process=self._process)
+            joined = await coordinator.join(
+                xid, resource, mode, rows=rows, process=self._process, will_report=mode == pb.TCC
+            )
             if not joined.number:
                 self.stage.counts["lock conflicts"] += 1
                 break
             if expected := self._expected(xid):
                 is_right = joined.number in expected.joined and len(expected.joined) == joins
                 self.checker.expect(is_right, f"X3: {joined.number} joined {xid}: {expected}")
-            if rng.random() < 0.1:
-                await coordinator.report(xid, joined.number, resource, skip=True)
+            draw, report = rng.random(), partial(coordinator.report, xid, joined.number, resource)
+            if draw < 0.1:
+                await report(skip=True, failure="lost" * (draw < 0.05))
+            elif mode == pb.TCC and draw > 0.2:
+                await report(tried=b"")
             await asyncio.sleep(rng.expovariate(8.0))
         for _ in range(rng.choice((0, 1, 1, 1, 2))):
             wait_s = rng.choice((0.0, 1.0))
