@@ -19,6 +19,7 @@ from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
     NotOwnerError,
+    OutcomeUnknownError,
     OverloadedError,
     PermissionDeniedError,
     ShuttingDownError,
@@ -252,6 +253,25 @@ def test_an_overloaded_node_is_asked_again_with_pauses() -> None:
                 await registry.get("orders", timeout=20)
             assert 15 < now() - started <= 20
             assert stage.node.count(MessageType.GET) < 30
+
+    stage.play(program)
+
+
+def test_an_error_after_a_lost_answer_never_means_that_nothing_was_done() -> None:
+    """It is an UnavailableError, and still the error of the last attempt."""
+    stage = Stage()
+
+    async def program(runtime: SimRuntime) -> None:
+        async with connect(runtime) as registry:
+            await registry.wait_connected()
+            for lost in (OverloadedError("later"), OutcomeUnknownError("stepped down")):
+                full = OverloadedError("full; nothing was done")
+                stage.node.refusals[MessageType.UPDATE] = [lost, *[full] * 1000]
+                with pytest.raises(OverloadedError) as raised:
+                    await registry.update("orders", "i1", weight=1)
+                is_in_doubt = isinstance(lost, OutcomeUnknownError)
+                assert isinstance(raised.value, UnavailableError) == is_in_doubt
+                assert ("nothing was done" in str(raised.value)) != is_in_doubt
 
     stage.play(program)
 

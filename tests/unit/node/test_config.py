@@ -99,6 +99,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "seata.allowed_networks": "10.0.0.0/8",
         "seata.advertise": "10.0.0.1:8091",
         "seata.domains": "pay_*=pay",
+        "transactions.ids_max": 777_777,
         "sso.issuer": "https://id.example",
         "sso.client_id": "govern",
         "sso.client_secret_file": str(tmp_path / "secret"),
