@@ -90,8 +90,18 @@ def send(method: str, port: int, path: str, value: object, token: str | None) ->
         headers["authorization"] = f"Bearer {token}"
     url, body = f"http://127.0.0.1:{port}{path}", json.dumps(value).encode()
     request = urllib.request.Request(url, body, headers, method=method)
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        answer.read()
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            with urllib.request.urlopen(request, timeout=30) as answer:
+                answer.read()
+        except OSError:
+            # The other ports open after the native one.
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.2)
+        else:
+            return
 
 
 def fill_over_http(token: str | None) -> None:
@@ -193,6 +203,12 @@ async def transact(name: str) -> None:
         await coordinator.begin_steps(f"{name}-saga", steps, 3600)
         await coordinator.begin_steps(f"{name}-message", steps, 3600, check_resource="shop")
         await coordinator.decide(f"{name}-message", commit=True)
+        await coordinator.begin_steps(f"{name}-answered", [("card", b"1")], 3600)
+        answer = pb.Answer(namespace="default", id=f"{name}-answered", number=1, resource="card")
+        answer.result, answer.value = pb.OK, b'"charge"'
+        await coordinator.client.ask(
+            "finish", pb.FinishRequest(answers=[answer]), pb.FinishResponse
+        )
         await coordinator.begin_steps(f"{name}-settled", steps, 3600)
         for action in (pb.InterveneRequest.ABORT, pb.InterveneRequest.SETTLE):
             await coordinator.intervene(f"{name}-settled", action)

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -172,16 +173,48 @@ def test_each_order_takes_effect_once(empty: Any, node: str, kind: str, library:
                 with pytest.raises(Refused, match="already been undone"):
                     await obey(late, "do")
             # A commit after a caught error would be a rollback, and yet look like success.
-            with pytest.raises(Exception, match=r"aborted|rolled back"):
+            with pytest.raises(Exception, match=r"aborted|inside the barrier"):
                 await obey("d", "do", "select 1 / 0" if kind == "postgresql" else "rollback")
-            assert not await obey("d", "check")
+            if kind == "postgresql":
+                assert not await obey("d", "check")
             async with ssgovern.connect(node, timeout=60) as registry:
-                assert await registry.clean_barrier(db) == 0
-                assert await registry.clean_barrier(db, days=0) == 6
+                young = await registry.clean_barrier(db), await registry.clean_barrier(db, days=0)
+                assert young == ((0, 6) if kind == "postgresql" else (1, 5))
 
     asyncio.run(main())
     effects = query(database, "select * from effects")
     assert effects == [("订单", "do"), ("订单", "undo"), ("b", "do"), ("b", "confirm")]
+
+
+@pytest.mark.parametrize("kind", CREATE)
+@pytest.mark.parametrize("order", ["do", "undo"])
+def test_a_block_that_ends_its_own_transaction_is_never_repeated_or_skipped(
+    empty: Any, kind: str, order: str
+) -> None:
+    """A commit as its last act is harmless. Otherwise, every later order names the mistake."""
+    database = empty(kind)
+
+    def obey(tx: str, order: Any, *acts: str) -> bool:
+        with (
+            closing(database.connect(autocommit=False)) as db,
+            Step(_CLIENT, tx, 1, "r", order).barrier(db) as first,
+        ):
+            for act in acts:
+                getattr(db, act)()
+        return first
+
+    for tx in "abc" * (order == "undo"):
+        obey(tx, "do")
+    assert [obey("a", order, "commit"), obey("a", order)] == [True, False]
+    with pytest.raises(AttributeError):
+        obey("b", order, "commit", "fail")
+    with pytest.raises(RuntimeError, match="inside the barrier"):
+        obey("c", order, "rollback", "commit")
+    for tx, later in product("bc", ("do", "undo", "check")):
+        with pytest.raises(RuntimeError, match="may be half done"):
+            obey(tx, later)
+    query(database, "update ssg_barrier set at = 1 where at = 0")
+    assert not obey("b", order)
 
 
 _TX_OF_0_4 = {"sqlite": "text", "postgresql": 'text collate "C"', "mysql": "varbinary(512)"}

@@ -178,6 +178,9 @@ def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
             assert sorted(each.row for each in locked.locks) == ["snapshot:1", "wal:1"]
             [listing] = await coordinator.listings("list", limit=10)
             assert listing.total == 8
+            for name in ("snapshot", "wal") if int(version) >= 6 else ():
+                outcome = await registry.transaction_outcome(f"{name}-answered")
+                assert outcome.results == {"card": "charge"}
             async with working(registry, "db", "stock") as orders:
                 for each in listing.transactions:
                     status = await coordinator.status(each.status.id, wait_s=30)

@@ -336,6 +336,7 @@ def _order_of(transaction: pb.Transaction, kind: pb.OrderKind, branch: pb.Branch
         checksum=transaction.checksum,
         overruled=transaction.overruled,
         scoped_keys=transaction.scoped_keys,
+        is_done=branch.state == pb.BRANCH_DONE or kind == pb.CONFIRM,
         result=branch.result,
         results=progress.results_of(transaction),
     )

@@ -165,7 +165,7 @@ class Transactions(Part):
         self._check_growth(key, transaction_id, branch.ByteSize())
         branch.number = self._number(number_min)
         if self._version:
-            branch.trying = join.will_report
+            branch.trying, branch.independent = join.will_report, branch.mode == pb.XA
         transaction.branches.append(branch)
         transaction.changed_ms = time_ms
         self._lock(namespace, transaction_id, branch)

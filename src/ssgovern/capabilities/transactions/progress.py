@@ -1,14 +1,19 @@
 """How one transaction moves from its beginning to its end. Pure; knows nothing of shards or locks.
 
-Invariants: a transaction is decided once, except that a saga's undo is withdrawn if its first
-order finds an earlier run; `CONFIRM` and `UNDO` are due only after the decision; a branch is undone
-only after all later branches; a saga that may have committed before is undone only by an operator,
-or once a barrier has shown that it did not.
+Invariants:
+- A transaction is decided once. Only a saga's undo is withdrawn, if its first order finds an
+  earlier run.
+- `CONFIRM` and `UNDO` are due only after the decision.
+- A branch is undone only after all later ones, or together with independent neighbours.
+- A saga that may have committed before is undone only by an operator, or once a barrier has shown
+  that it did not.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from itertools import takewhile
 
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -28,25 +33,29 @@ def due(transaction: pb.Transaction) -> Due:
 def _next_orders(transaction: pb.Transaction) -> Due:
     state, pattern = transaction.state, transaction.pattern
     if state == pb.UNDOING:
-        for branch in reversed(transaction.branches):
-            if branch.state in _TO_UNDO:
-                return [(pb.UNDO, branch)]
-        return []
+        waiting = (each for each in reversed(transaction.branches) if each.state in _TO_UNDO)
+        return [(pb.UNDO, each) for each in _at_the_front(waiting)]
     if state == pb.OPEN and pattern != pb.SAGA:
         check = transaction.checking
         return [(pb.CHECK, pb.Branch(resource=transaction.check_resource))] if check else []
-    orders: Due = []
-    has_turn = True
-    for branch in transaction.branches:
-        if branch.state != pb.BRANCH_PENDING:
-            continue
-        if branch.mode == pb.AT:
-            # Confirming an AT branch only deletes its undo log, so it waits for no other branch.
-            orders.append((pb.CONFIRM, branch))
-        elif has_turn:
-            orders.append((pb.CONFIRM if pattern == pb.JOINED else pb.DO, branch))
-            has_turn = False
-    return orders
+    pending = [each for each in transaction.branches if each.state == pb.BRANCH_PENDING]
+    if pattern != pb.JOINED:
+        return [(pb.DO, each) for each in pending[:1]]
+    # Confirming an AT branch only deletes its undo log, so it waits for no other branch.
+    of_at = [each for each in pending if each.mode == pb.AT]
+    others = _at_the_front(each for each in pending if each.mode != pb.AT)
+    return [(pb.CONFIRM, each) for each in (*of_at, *others)]
+
+
+def _at_the_front(waiting: Iterator[pb.Branch]) -> list[pb.Branch]:
+    """Return the first branch, and the independent ones behind it if it is independent too.
+
+    An XA branch that never started may fail until another one has freed their common connection.
+    """
+    first = next(waiting, None)
+    if first is None:
+        return []
+    return [first, *takewhile(lambda each: first.independent and each.independent, waiting)]
 
 
 def remaining(transaction: pb.Transaction) -> list[pb.Branch]:

@@ -21,6 +21,6 @@ class TransactionsSettings(Section):
         Field(
             ge=100_000,
             le=200_000_000,
-            description="most such ids in the cluster, at 20 bytes each; the oldest go first",
+            description="most such ids in the cluster, at 29 bytes each; the oldest go first",
         ),
     ] = 10_000_000

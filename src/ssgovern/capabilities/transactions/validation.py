@@ -70,13 +70,10 @@ def check_join(join: pb.JoinRequest) -> None:
     check_text("process", branch.process, limits.TEXT_BYTES_MAX)
     if branch.mode not in (pb.TCC, pb.XA, pb.AT):
         raise InvalidArgumentError("a branch joins in the mode TCC, XA or AT", field="mode")
-    if (
-        not 8 <= len(branch.join_key) <= 32
-        or branch.state
-        or branch.failure
-        or branch.result
-        or branch.trying
-    ):
+    has_state = (
+        branch.state or branch.failure or branch.result or branch.trying or branch.independent
+    )
+    if not 8 <= len(branch.join_key) <= 32 or has_state:
         raise InvalidArgumentError(
             "a branch joins with a key of 8 to 32 random bytes, and without a state", field="branch"
         )

@@ -116,7 +116,7 @@ class StepResult(_message.Message):
     def __init__(self, resource: _Optional[str] = ..., occurrence: _Optional[int] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Branch(_message.Message):
-    __slots__ = ("number", "resource", "payload", "mode", "rows", "application", "process", "join_key", "state", "failure", "result", "trying")
+    __slots__ = ("number", "resource", "payload", "mode", "rows", "application", "process", "join_key", "state", "failure", "result", "trying", "independent")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     RESOURCE_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
@@ -129,6 +129,7 @@ class Branch(_message.Message):
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     TRYING_FIELD_NUMBER: _ClassVar[int]
+    INDEPENDENT_FIELD_NUMBER: _ClassVar[int]
     number: int
     resource: str
     payload: bytes
@@ -141,7 +142,8 @@ class Branch(_message.Message):
     failure: str
     result: bytes
     trying: bool
-    def __init__(self, number: _Optional[int] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., rows: _Optional[_Iterable[str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., join_key: _Optional[bytes] = ..., state: _Optional[_Union[BranchState, str]] = ..., failure: _Optional[str] = ..., result: _Optional[bytes] = ..., trying: _Optional[bool] = ...) -> None: ...
+    independent: bool
+    def __init__(self, number: _Optional[int] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., rows: _Optional[_Iterable[str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., join_key: _Optional[bytes] = ..., state: _Optional[_Union[BranchState, str]] = ..., failure: _Optional[str] = ..., result: _Optional[bytes] = ..., trying: _Optional[bool] = ..., independent: _Optional[bool] = ...) -> None: ...
 
 class Transaction(_message.Message):
     __slots__ = ("namespace", "id", "name", "initiator", "pattern", "state", "cause", "reason", "began_ms", "deadline_ms", "changed_ms", "branches", "stuck", "held", "check_resource", "checking", "refused_step", "checksum", "traceparent", "domain", "restored", "spoiled", "repeated", "overruled", "resent", "scoped_keys", "owner")
@@ -410,7 +412,7 @@ class TakeRequest(_message.Message):
     def __init__(self, worker: _Optional[int] = ..., offers: _Optional[bytes] = ..., room: _Optional[int] = ..., wait_ms: _Optional[int] = ..., taken: _Optional[_Iterable[_Union[Taken, _Mapping]]] = ...) -> None: ...
 
 class Order(_message.Message):
-    __slots__ = ("namespace", "id", "number", "kind", "resource", "payload", "mode", "application", "process", "began_ms", "deadline_ms", "traceparent", "name", "checksum", "overruled", "scoped_keys", "result", "results")
+    __slots__ = ("namespace", "id", "number", "kind", "resource", "payload", "mode", "application", "process", "began_ms", "deadline_ms", "traceparent", "name", "checksum", "overruled", "scoped_keys", "result", "results", "is_done")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -429,6 +431,7 @@ class Order(_message.Message):
     SCOPED_KEYS_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    IS_DONE_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     id: str
     number: int
@@ -447,7 +450,8 @@ class Order(_message.Message):
     scoped_keys: bool
     result: bytes
     results: _containers.RepeatedCompositeFieldContainer[StepResult]
-    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., traceparent: _Optional[str] = ..., name: _Optional[str] = ..., checksum: _Optional[int] = ..., overruled: _Optional[bool] = ..., scoped_keys: _Optional[bool] = ..., result: _Optional[bytes] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ...) -> None: ...
+    is_done: bool
+    def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., resource: _Optional[str] = ..., payload: _Optional[bytes] = ..., mode: _Optional[_Union[Mode, str]] = ..., application: _Optional[str] = ..., process: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., traceparent: _Optional[str] = ..., name: _Optional[str] = ..., checksum: _Optional[int] = ..., overruled: _Optional[bool] = ..., scoped_keys: _Optional[bool] = ..., result: _Optional[bytes] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ..., is_done: _Optional[bool] = ...) -> None: ...
 
 class TakeResponse(_message.Message):
     __slots__ = ("orders",)

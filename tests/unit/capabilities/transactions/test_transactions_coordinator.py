@@ -148,6 +148,26 @@ def test_orders_prefer_the_process_then_the_application() -> None:
     run(body)
 
 
+@pytest.mark.parametrize("commit", [False, True])
+def test_an_xa_branch_that_fails_keeps_no_other_prepared(commit: bool) -> None:
+    """A TCC branch still waits for its turn."""
+
+    async def body(registry: ssgovern.Registry, coordinator: Coordinator) -> None:
+        xid = await coordinator.begin("t", 60)
+        joins = [("failing", pb.XA), ("sound", pb.XA), ("tcc", pb.TCC)]
+        for resource, mode in joins if commit else joins[::-1]:
+            await coordinator.join(xid, resource, mode)
+
+        def answer(order: str) -> pb.Result:
+            return pb.RETRY if "failing" in order else pb.OK
+
+        async with working(registry, *dict(joins), answer=answer) as orders:
+            await coordinator.decide(xid, commit=commit, wait_s=2)
+        assert {each.split()[1] for each in orders} == {"failing", "sound"}
+
+    run(body)
+
+
 def test_failures_pause_and_stick_until_a_new_worker_comes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Pauses double, and a new worker ends the pause."""
     monkeypatch.setattr(limits, "STUCK_AFTER_MS", 10_000)

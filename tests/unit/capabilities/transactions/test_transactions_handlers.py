@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
+import sqlite3
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from decimal import Decimal
 from typing import Any
 
@@ -55,6 +56,33 @@ async def test_a_block_that_ignores_its_flag_writes_once(shop: Shop) -> None:
     async with shop.registry.transaction():
         await tcc.join("b")
     assert shop.effects == ["do a", "undo a", "do b", "confirm b"]
+
+
+@in_a_shop
+async def test_a_handler_cannot_hide_a_passing_error_of_its_block(shop: Shop) -> None:
+    """Its order is repeated. An error that it may have caught on purpose is its own matter."""
+    errors = [sqlite3.IntegrityError("exists"), sqlite3.OperationalError("database is locked")]
+
+    @shop.registry.resource("hiding").do
+    async def _(step: Step) -> None:
+        with suppress(Exception), step.barrier(shop.db):
+            raise errors.pop()
+
+    assert (await shop.registry.saga("a", [("hiding", 1)])).committed
+    assert errors == []
+
+
+def test_an_undo_whose_do_went_past_the_barrier_is_named(caplog: pytest.LogCaptureFixture) -> None:
+    @in_a_shop
+    async def run(shop: Shop) -> None:
+        half = shop.registry.resource("half")
+        half.do(nothing), half.undo(shop.obey)
+        await shop.registry.saga("a", [("half", 1), ("money", "no")])
+
+    run()
+    assert caplog.messages == [
+        "`undo` of 'half' does nothing in default a, because its `do` has not passed the barrier"
+    ]
 
 
 @in_a_shop

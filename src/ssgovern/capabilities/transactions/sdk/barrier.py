@@ -4,6 +4,9 @@ Every order first inserts the row, ignoring a conflict. That waits for any other
 that is in progress, and needs no lock on a missing row. A row names the *run* that wrote it: an id
 runs again once the nodes have forgotten it, and when a dropped message is sent again.
 
+A row's time is 0 while its block runs. If such a row is visible, its block has ended the database
+transaction by itself, and nobody knows how much of its work has committed.
+
 Invariants: a row goes from `done` to `undone` or `confirmed`, and only a message's own row goes
 back, for a later run; a block with work to do that ends without an error has committed; any other
 block has been rolled back; only an operator has a run undo another run's step.
@@ -30,8 +33,9 @@ _ROWS = {
 }
 """By whether the table is wide."""
 _OWN = " where tx = ? and branch = ?"
-_MOVE = f"update ssg_barrier set state = ?, at = ?{_OWN}"
-_KEEP_RESULT = f"update ssg_barrier set result = ?{_OWN}"
+_MOVE = f"update ssg_barrier set state = ?, at = 0{_OWN}"
+_COMPLETE = f"update ssg_barrier set at = ?{_OWN} and at = 0"
+_COMPLETE_WITH_RESULT = f"update ssg_barrier set result = ?, at = ?{_OWN} and at = 0"
 _RENEW = (
     f"update ssg_barrier set state = ?, at = ?, began = ?, steps = ?{_OWN}"
     " and state = 'undone' and coalesce(began, ?) < ?"
@@ -58,6 +62,8 @@ class Passage:
     """Of the transaction's steps; 0 if it is not known."""
     may_undo_any_run: bool = False
     is_resent: bool = False
+    is_done: bool = False
+    """Whether the nodes know that the branch's `do` has returned."""
     result: bytes = b""
     finding: pb.Finding = pb.NO_FINDING
     is_due: bool = False
@@ -83,12 +89,8 @@ async def guarded(
     """
     database.check_idle()
     order, own = passage.order, (passage.key, passage.branch)
-    values = (
-        "done" if order == "do" else "undone",
-        now_s,
-        passage.began_ms or None,
-        passage.checksum or None,
-    )
+    state, at_s = ("done", 0) if order == "do" else ("undone", now_s)
+    values = state, at_s, passage.began_ms or None, passage.checksum or None
     is_new, is_wide = await tables.begin_with_row(database, passage.resource, now_s, *own, *values)
     async with ending(database, commit=False):
         if not is_new and is_wide and not passage.branch and passage.began_ms:
@@ -101,8 +103,11 @@ async def guarded(
         else:
             is_due = await _meet_row(database, passage, now_s, is_wide=is_wide)
     passage.is_due = is_due
-    if is_new and order == "confirm":
-        _logger.warning("%s is confirmed, but its try has not passed the barrier", passage.key)
+    if is_new and passage.is_done:
+        _logger.warning(
+            "`%s` of %r does nothing in %s, because its `do` has not passed the barrier",
+            *(order, passage.resource, passage.key),
+        )
     if order == "check":
         async with ending(database):
             yield is_due
@@ -111,7 +116,14 @@ async def guarded(
             if order == "do":
                 passage.finding = pb.NOT_DONE
             yield True
-            await _complete(database, passage, is_wide=is_wide)
+            is_intact = await _complete(database, passage, now_s, is_wide=is_wide)
+            if not is_intact:
+                # What the block did after a rollback may have committed, so it must not run again.
+                await database.end(commit=False)
+                await tables.begin_with_row(database, passage.resource, now_s, *own, *values)
+                await database.run(_MOVE, _AFTER[order], *own)
+        if not is_intact:
+            raise _left_in_doubt(passage, now_s)
     else:
         # The new row must stay, to reject a `do` that is still on its way.
         async with ending(database):
@@ -147,6 +159,8 @@ async def _meet_row(
     if not rows:
         raise RuntimeError("the barrier's row was cleaned while its order ran")
     row = _row_of(rows[0])
+    if not row.at_s:
+        raise _left_in_doubt(passage, now_s)
     if row.state == "undone":
         if order == "do":
             passage.finding = pb.NOT_DONE
@@ -169,22 +183,25 @@ async def _meet_row(
     if order in ("do", "check"):
         return order == "check"
     if row.state == "done":
-        await database.run(_MOVE, _AFTER[order], now_s, *own)
+        await database.run(_MOVE, _AFTER[order], *own)
     return row.state == "done"
 
 
-async def _complete(database: LocalDatabase, passage: Passage, *, is_wide: bool) -> None:
-    """Check a block that has done its work, and store its result."""
-    rows = [_row_of(each) for each in (await database.run(_ROWS[is_wide], passage.key)).rows]
-    # After an error that the block has caught, a commit may roll back without saying so.
-    if not any((e.branch, e.state) == (passage.branch, _AFTER[passage.order]) for e in rows):
-        raise RuntimeError("the database transaction was rolled back inside the barrier")
-    if passage.order != "do":
-        return
-    if any(each.state != "undone" and _has_other_steps(each, passage) for each in rows):
-        raise _reused(passage)
-    if passage.result and is_wide:
-        await database.run(_KEEP_RESULT, passage.result.decode(), passage.key, passage.branch)
+async def _complete(
+    database: LocalDatabase, passage: Passage, now_s: int, *, is_wide: bool
+) -> bool:
+    """Complete the row of a block that has done its work; return whether it was still there."""
+    values = now_s, passage.key, passage.branch
+    is_wide_do = is_wide and passage.order == "do"
+    if is_wide_do and passage.checksum:
+        rows = map(_row_of, (await database.run(_ROWS[True], passage.key)).rows)
+        if any(each.state != "undone" and _has_other_steps(each, passage) for each in rows):
+            raise _reused(passage)
+    if is_wide_do and passage.result:
+        done = await database.run(_COMPLETE_WITH_RESULT, passage.result.decode(), *values)
+    else:
+        done = await database.run(_COMPLETE, *values)
+    return done.changed > 0
 
 
 def _has_other_steps(row: _Row, passage: Passage) -> bool:
@@ -195,6 +212,15 @@ def _is_of_earlier_run(row: _Row, passage: Passage) -> bool:
     if row.began_ms and passage.began_ms:
         return row.began_ms != passage.began_ms
     return row.at_s + _CLOCKS_DIFFER_S < passage.began_ms // 1000
+
+
+def _left_in_doubt(passage: Passage, now_s: int) -> RuntimeError:
+    passage.finding = pb.NO_FINDING
+    return RuntimeError(
+        f"a handler of {passage.resource!r} has called begin, commit or rollback inside the"
+        " barrier, so its work may be half done: complete that work by hand, then set at ="
+        f" {now_s} in its row of ssg_barrier (tx {passage.key!r}, branch {passage.branch})"
+    )
 
 
 def _reused(passage: Passage) -> Refused:

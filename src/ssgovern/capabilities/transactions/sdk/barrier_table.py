@@ -45,7 +45,8 @@ _INSERT = {
 }
 _NARROW_ROW = "(tx, branch, state, at) values (?, ?, ?, ?)"
 _WIDE_ROW = "(tx, branch, state, at, began, steps) values (?, ?, ?, ?, ?, ?)"
-_NO_TABLE = "42P01", re.compile(r"no such table: ssg_barrier|\b1146\b")
+_NO_TABLE = "42P01", re.compile(r"no such table: ssg_barrier|\b114[26]\b")
+"""MySQL sends 1142 to a user who has rights only on some tables, whether this one exists or not."""
 _NO_COLUMN = "42703", re.compile(r"no column named (began|steps)|\b1054\b")
 _NARROW_AGAIN_S = 60
 _LOCK_WAIT_S = 2
@@ -134,11 +135,14 @@ async def begin_with(database: LocalDatabase, statement: str, *values: object) -
             await database.run(CREATE[database.dialect])
     except Exception as error:  # noqa: BLE001 - another process may have created it meanwhile
         advice = f"creating it failed ({error}); run as its owner: {CREATE[database.dialect]}"
+        advice += "; then grant select, insert, update and delete on it"
     try:
         return await attempt()
     except Exception as error:
         if advice and _is_error(error, *_NO_TABLE):
-            raise RuntimeError(f"the table ssg_barrier is missing, and {advice}") from error
+            raise RuntimeError(
+                f"the table ssg_barrier is missing, or this user lacks its rights; {advice}"
+            ) from error
         raise
 
 

@@ -25,6 +25,13 @@ _DIALECTS = {
 }
 """By the name of a DB-API driver's package, a SQLAlchemy dialect or a Django vendor."""
 _MYSQL_IN_TRANSACTION = 1
+_PASSING = (
+    "OperationalError",
+    "InterfaceError",
+    "TransactionRollbackError",
+    "PostgresConnectionError",
+)
+"""The classes of PEP 249, and those of asyncpg."""
 
 
 class SqlResult(NamedTuple):
@@ -195,6 +202,11 @@ def database_of(db: Any, *, may_suspend: bool) -> LocalDatabase:
             field="db",
         )
     return database
+
+
+def is_passing(error: Exception) -> bool:
+    """Whether a database's error is one that a repeat may not meet, such as a deadlock."""
+    return any(each.__name__ in _PASSING for each in type(error).__mro__)
 
 
 def _adapter_of(db: Any) -> LocalDatabase | None:

@@ -213,6 +213,7 @@ class Participant:
         try:
             async with asyncio.timeout(timeout_s) as limit:
                 returned = await self.run(step)
+            _check_block(step)
             if step.order == "check" and not isinstance(returned, bool):
                 raise TypeError("a `check` handler returns what `step.barrier(db)` yields")
         except Exception as error:
@@ -275,6 +276,7 @@ class Participant:
             context.mark_span(xid)
             step = Step(self.client, xid, number, resource, "do", encoded, tables=self._tables)
             returned = await run(step)
+            _check_block(step)
             result = self._result_of(step, returned)
             await on_loop(coordinator.report(xid, number, resource, tried=result))
         except BaseException as error:
@@ -295,6 +297,12 @@ class Participant:
         """Return the block of a message that a resource checks."""
         self.handler(resource, "check")
         return self.initiator.message(resource, message_id, steps, db, timeout, on)
+
+
+def _check_block(step: Step) -> None:
+    """Raise the error of a barrier block that the handler has caught, and not run again."""
+    if step.failure is not None:
+        raise step.failure
 
 
 def _is_refusal(error: BaseException) -> bool:

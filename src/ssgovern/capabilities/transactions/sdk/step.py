@@ -10,7 +10,7 @@ from typing import Any, Literal, TypeAlias
 from ssgovern.capabilities.transactions.ids import key_of
 from ssgovern.capabilities.transactions.sdk.barrier import Passage, guarded
 from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
-from ssgovern.capabilities.transactions.sdk.databases import database_of
+from ssgovern.capabilities.transactions.sdk.databases import database_of, is_passing
 from ssgovern.capabilities.transactions.sdk.either import EitherWith
 from ssgovern.capabilities.transactions.sdk.values import encode_result, results_from
 from ssgovern.client.capability import CapabilityClient
@@ -30,6 +30,7 @@ class Step:
         "_details",
         "_is_in_block",
         "_tables",
+        "failure",
         "has_block",
         "number",
         "order",
@@ -53,6 +54,8 @@ class Step:
     ) -> None:
         self._client, self._details, self._tables = client, details, tables or BarrierTables()
         self.has_block = self._is_in_block = False
+        self.failure: Exception | None = None
+        """An error of the last block that fails the order, even if the handler catches it."""
         self.transaction = transaction
         """The id of the saga or message, or the xid."""
         self.number = number
@@ -67,6 +70,7 @@ class Step:
             began_ms=details.began_ms if details.mode == pb.STEP else 0,
             checksum=details.checksum,
             may_undo_any_run=details.overruled,
+            is_done=details.is_done,
             result=details.result,
         )
 
@@ -132,12 +136,19 @@ class Step:
             )
         now_s = self._client.runtime.wall_ms() // 1000
         self.has_block = self._is_in_block = True
-        before = self.passage.result
+        before, own_error, self.failure = self.passage.result, None, None
         try:
             async with guarded(database, self._tables, self.passage, now_s) as is_due:
-                yield is_due
-        except BaseException:
+                try:
+                    yield is_due
+                except Exception as error:
+                    # A handler may catch its own error on purpose, such as that of a unique key.
+                    own_error = None if is_due and is_passing(error) else error
+                    raise
+        except BaseException as error:
             self.has_block, self.passage.result = False, before
+            if isinstance(error, Exception) and error is not own_error:
+                self.failure = error
             raise
         finally:
             self._is_in_block = False
