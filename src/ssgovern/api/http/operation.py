@@ -104,6 +104,8 @@ class Operation:
     """Whether the `raw` query parameter makes the operation return raw content, not JSON."""
     streams: bool = False
     """Whether the operation can also respond with server-sent events."""
+    other_action: str | None = None
+    """With `anywhere`: a right that also admits a caller. The handler checks each service."""
 
     def needs(self, request: ApiRequest) -> str:
         """Return the right that a request needs."""

@@ -85,6 +85,8 @@ def _right(operation: Operation) -> str:
     right = f"<b>{operation.action}</b>"
     if operation.action_as_owner is not None:
         right += f", with the instance's lease to <b>{operation.action_as_owner}</b>"
+    if operation.other_action is not None:
+        right += f" or <b>{operation.other_action}</b>"
     return right
 
 

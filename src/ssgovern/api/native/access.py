@@ -19,6 +19,7 @@ from ssgovern.errors import (
     UnauthenticatedError,
 )
 from ssgovern.model import Pattern, ServiceKey
+from ssgovern.model.topics import is_service
 from ssgovern.registry.sessions import ServerSession, SessionTable
 from ssgovern.registry.subscriptions import MaskedPattern, Target
 from ssgovern.service.access import TO_READ, TOKEN, Access, Principal
@@ -162,8 +163,10 @@ def _subscribers(access: Access, principal: Principal | None, body: bytes) -> No
 
 
 def _await_applied(access: Access, principal: Principal | None, body: bytes) -> None:
-    service = decode(applied_pb2.AwaitAppliedRequest, body).service
-    access.check_topic(principal, key_from_wire(service))
+    key = key_from_wire(decode(applied_pb2.AwaitAppliedRequest, body).service)
+    # An owner waits for its drain. Without `read`, the handler gives it only counts.
+    if not (is_service(key.group) and access.allows(principal, "register", key)):
+        access.check_topic(principal, key)
 
 
 def _check(

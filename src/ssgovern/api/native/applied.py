@@ -10,6 +10,7 @@ from ssgovern import limits
 from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import LogPosition
+from ssgovern.model.topics import is_service
 from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import validation
 from ssgovern.wire.codec import decode
@@ -39,15 +40,18 @@ def _await_applied(
     key = validation.topic(request.service)
     if not request.epoch:
         raise InvalidArgumentError("the position's epoch must not be 0", field="epoch")
+    host = connection.host
+    is_hidden = is_service(key.group) and not host.access.allows(connection.principal, "read", key)
     connection.take_slot()
     timeout_ms = min(request.timeout_ms, limits.AWAIT_APPLIED_MS_MAX)
 
     def answer(response: applied_pb2.AwaitAppliedResponse) -> None:
         connection.in_flight -= 1
+        if is_hidden:
+            del response.lacking[:], response.silent[:], response.rejected[:]
         connection.reply(MessageType.AWAIT_APPLIED, request_id, response.SerializeToString())
         connection.flush()
 
-    host = connection.host
     host.push.applied.wait(
         key,
         LogPosition(request.epoch, request.revision),

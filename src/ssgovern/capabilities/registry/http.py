@@ -165,6 +165,7 @@ OPERATIONS = (
         errors=CHANGING_ONE,
         method="POST",
         action="write",
+        action_as_owner="register",
         body=parameters.DrainAsk,
         headers=("Lease", "If-Match"),
     ),

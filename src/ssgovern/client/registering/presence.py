@@ -259,4 +259,4 @@ def _lacking(delivery: Delivery) -> str:
         return "not every node has confirmed that its subscribers know"
     names = ", ".join(f"{each.client_name} at {each.address}" for each in delivery.lacking[:3])
     count = delivery.lacking_total
-    return f"{count} subscriber{'' if count == 1 else 's'} ({names}) did not know"
+    return f"{count} subscriber{'' if count == 1 else 's'}{names and f' ({names})'} did not know"

@@ -173,7 +173,9 @@ class Gate:
         """
         if not self.access.enforced:
             return
-        action = operation.needs(request)
+        action, other = operation.needs(request), operation.other_action
+        if principal and other and (other in principal.everywhere or other in principal.somewhere):
+            action = other
         # Some operations take the namespace, group or service from the query instead of the path.
         names = [
             request.path.get(name) or getattr(request.query, name, "")

@@ -30,5 +30,7 @@ OPERATIONS = (
         method="POST",
         body=bodies.FollowAsk,
         anywhere=True,
+        # A program that calls nobody still follows its own rules.
+        other_action="register",
     ),
 )
