@@ -35,12 +35,13 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.rules.sdk.governor import GovernorObserver
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
-    from ssgovern.model import ServiceKey
+    from ssgovern.model import Demand, ServiceKey
     from ssgovern.node.config.keys import Section
     from ssgovern.node.lifecycle import RunContext
     from ssgovern.registry.parts import Part
     from ssgovern.service.registry import RegistryService
     from ssgovern.sim.judges.capability import Judged
+    from ssgovern.wire.pb.model_pb2 import Instance
 
 Service = TypeVar("Service")
 Settings = TypeVar("Settings", bound="Section | None")
@@ -152,6 +153,11 @@ class Capability(Generic[Service, Settings]):
 
     changes: Component[ChangeSource] = None
     """The capability's additions to the list of changes, and the versions that it hides there."""
+    instance_demands: Component[Callable[[ServiceKey, Instance], Iterable[Demand]]] = None
+    """A function that yields the rights that an instance's foreign document needs.
+
+    It is asked about instances whose foreign protocol is the capability's name.
+    """
 
     def __post_init__(self) -> None:
         # Those packages also name their components as `module:attribute`.

@@ -22,7 +22,7 @@ from ssgovern.model.names import (
 )
 from ssgovern.model.outcome import DONE, Outcome
 from ssgovern.model.position import ORIGIN, LogPosition
-from ssgovern.model.reach import Reach
+from ssgovern.model.reach import Demand, Reach
 from ssgovern.model.session import SessionId, session_id_of, session_secret_matches
 from ssgovern.model.shard_map import NodeId, ShardAssignment, ShardMap
 from ssgovern.model.slots import SHARDS, SLOTS, ShardId, Slot, shard_of, slot_of
@@ -34,6 +34,7 @@ __all__ = [
     "ORIGIN",
     "SHARDS",
     "SLOTS",
+    "Demand",
     "Instance",
     "LogPosition",
     "NodeId",

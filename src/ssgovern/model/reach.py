@@ -1,18 +1,30 @@
-"""The set of services that an access right is limited to.
+"""The set of services that an access right is limited to, and the rights that a request needs.
 
-It is a list of key patterns in which `*` matches any string, including the empty one. Matching
-takes at most O(name length * pattern length), even for hostile patterns.
+The set is a list of key patterns in which `*` matches any string, including the empty one.
+Matching takes at most O(name length * pattern length), even for hostile patterns.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from ssgovern.model.names import ServiceKey
 
 _JOINT = "\0"
 """A separator that cannot occur in a name."""
+
+
+class Demand(NamedTuple):
+    """The right that a request needs on a thing that it names, but does not write."""
+
+    why: str
+    """How the request names the thing. A denial begins with this text."""
+    rights: tuple[tuple[str, ServiceKey], ...]
+    """Actions with their targets, of which one is enough. A denial names the first."""
+    is_of_rival: bool = False
+    """Whether the thing belongs to one of an item's siblings."""
 
 
 class Reach:

@@ -32,12 +32,12 @@ from ssgovern.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from ssgovern.model import Reach, ServiceKey
+from ssgovern.model import Demand, Reach, ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.service.node_tokens import NodeTokens, VerifiedNode
 from ssgovern.service.token_uses import TokenUseTracker
-from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb import model_pb2, native_pb2
 
 TO_READ = {each.name: each.reads or ADMIN for each in capabilities().values()}
 """The action required to read a topic, by capability name."""
@@ -288,6 +288,24 @@ class Access:
         """Return the principal of clients without credentials, given comma-separated roles."""
         return self._principal(ANYBODY, f"roles:{roles}")
 
+    def principal_of(self, credential: str, name: str = "") -> Principal:
+        """Return the present rights of a `Principal.credential`; check `refusal` in the result.
+
+        This authenticates nobody, so the credential must come from a node.
+        """
+        found = self._principals.get(credential)
+        if found is None:
+            found = Principal(name, credential)
+            self._update(found)
+        return found
+
+    def principal_named(self, name: str) -> Principal:
+        """Like `principal_of`, for the name of a user or a token, such as a version's author."""
+        if not name.startswith("token "):
+            return self.principal_of(f"user:{name}", name)
+        id_ = name.split()[1]
+        return self.principal_of(f"{'config:' if id_ in self._admin_tokens else TOKEN}{id_}", name)
+
     def password_hash(self, name: str) -> str:
         """Return a user's password hash, or "" if the user is unknown or disabled."""
         user = self.state.users.get(name)
@@ -336,6 +354,22 @@ class Access:
         """
         if not self.allows(principal, action, ServiceKey(namespace, group, service)):
             raise _denied(_authenticated(principal), action, namespace, f"{group}/{service}")
+
+    def check_demand(self, principal: Principal | None, demand: Demand) -> None:
+        """Like `check`, for the right on a thing that a request names."""
+        if not any(self.allows(principal, *each) for each in demand.rights):
+            action, (namespace, group, service) = demand.rights[0]
+            error = _denied(_authenticated(principal), action, namespace, f"{group}/{service}")
+            raise PermissionDeniedError(f"{demand.why}, and {error.message}", **error.fields)
+
+    def check_instance(
+        self, principal: Principal | None, key: ServiceKey, instance: model_pb2.Instance
+    ) -> None:
+        """Raise unless a principal may use the other names that a registration gives itself."""
+        owner = capabilities().get(instance.foreign.protocol) if self.enforced else None
+        if owner is not None and owner.instance_demands is not None:
+            for demand in owner.instance_demands()(key, instance):
+                self.check_demand(principal, demand)
 
     def allows(self, principal: Principal | None, action: str, key: ServiceKey) -> bool:
         """Whether an action is allowed for a service. Raises UnauthenticatedError."""

@@ -93,6 +93,7 @@ class InstanceWriter:
         lingers = unhealthy_ms > 0 and not 0 < remove_ms <= unhealthy_ms
         ttl_ms = unhealthy_ms if lingers else remove_ms
         instance.foreign.protocol = self._protocol
+        self._access.check_instance(caller.principal, key, instance)
         instance.persistent = lingers or not ttl_ms
         if lingers and remove_ms:
             instance.remove_after_ms = min(remove_ms - unhealthy_ms, 2**32 - 1)

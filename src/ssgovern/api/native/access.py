@@ -89,6 +89,8 @@ def _register(access: Access, principal: Principal | None, body: bytes) -> None:
     request = decode(native_pb2.RegisterRequest, body)
     for each in request.registrations:
         _check(access, principal, "register", each.service)
+        if each.instance.HasField("foreign"):
+            access.check_instance(principal, key_from_wire(each.service), each.instance)
         if request.tell_before:
             _check(access, principal, "read", each.service)
 

@@ -33,6 +33,7 @@ from ssgovern.model import Outcome, Reach, ServiceKey
 from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.subscriptions import SubscriptionTable
 from ssgovern.replication.primary import Proposal, Waiter
+from ssgovern.service.access import Access, Principal
 from ssgovern.service.audit import Changed
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
@@ -100,6 +101,16 @@ class NativeRequest(Generic[R]):
         """The caller's name; empty without access control."""
         principal = self._connection.principal
         return "" if principal is None else principal.name
+
+    @property
+    def principal(self) -> Principal | None:
+        """The caller; None without access control."""
+        return self._connection.principal
+
+    @property
+    def access(self) -> Access:
+        """The node's access control."""
+        return self._connection.host.access
 
     @property
     def address(self) -> str:

@@ -38,7 +38,7 @@ from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import SCHEMA, topic_of
-from ssgovern.service.access import Access, Principal, person_of
+from ssgovern.service.access import INTERNAL, Access, Principal, person_of
 from ssgovern.service.audit import Changed
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire, reach_to_wire
@@ -328,6 +328,7 @@ class ItemsFor:
         for name in (key.service, *wanted):
             self.check(PUBLISH, key._replace(service=name))
         for name, each in wanted.items():
+            each.version.credential = self._credential
             await self._maybe_seal(key._replace(service=name), each.version, None)
         raw = await self._raw(key.namespace)
         made = await raw.release_versions(key.service, wanted, group=key.group, author=self._author)
@@ -355,7 +356,7 @@ class ItemsFor:
         request = pb.PublishConfigRequest(
             item=key_to_wire(key), version=version, secret=secret, force=force
         )
-        request.version.author = self._author
+        request.version.author, request.version.credential = self._author, self._credential
         await self._maybe_seal(key, request.version, was_secret if secret is None else secret)
         return request
 
@@ -381,6 +382,11 @@ class ItemsFor:
     @property
     def _author(self) -> str:
         return "" if self._principal is None else self._principal.name
+
+    @property
+    def _credential(self) -> str:
+        caller = None if self._access is None else self._principal
+        return "" if caller is None or caller.credential == INTERNAL else caller.credential
 
     @property
     def _keys(self) -> Keys:

@@ -7,11 +7,13 @@ its version. Clients follow items through ordinary topic subscriptions, not thro
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.configuration import demanding
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
@@ -129,7 +131,12 @@ def _validated(
         draft.entry.published.version.compiled = compiled
         then(call, draft)
 
-    call.compute(validate, validation, then=on_valid, long=validation.is_long)
+    check = partial(call.compute, validate, validation, then=on_valid, long=validation.is_long)
+    if validation.compilation is None:
+        check()
+    else:
+        # Rights come first, so that a conflict with another team's item names the missing grant.
+        demanding.check_version(call, draft.location.name, version, validation.text.content, check)
 
 
 async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> None:
@@ -182,9 +189,14 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
         except PermissionDeniedError as error:
             call.note(target, action=action, error=error)
             raise
-    call.propose(
-        lambda waiter: call.service.decide(request, author, waiter), answer, target, action=action
-    )
+    decide = partial(call.service.decide, request, author)
+    propose = partial(call.propose, decide, answer, target, action=action)
+    if not request.refused and claim_on(item.service) is not None:
+        # A proposal that is not pending may have been approved by an earlier try of this request.
+        wanted = pb.ReadConfigProposalRequest(item=item, proposal=request.proposal)
+        with suppress(NotFoundError):
+            return demanding.check_proposal(call, call.service.proposal(wanted), propose)
+    return propose()
 
 
 def _proposals(call: NativeRequest[pb.ConfigProposalsRequest]) -> None:

@@ -6,7 +6,7 @@ Shares the log and placement of `RegistryService`. Independent of connections an
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
@@ -193,14 +193,28 @@ class ConfigService:
         # documents. A restore is not checked against them: it must succeed even if they have
         # changed since the restored version.
         if not (request.force or version.restores):
-            pattern = Pattern(key.namespace, key.group, claim.prefix)
-            keys = self._registry.directories.like(key.group).matching(pattern)
-            items = filter(None, (self._item(each) for each in keys if each != key))
+            items = (each for each in self._claimed(key, claim.prefix) if each.key != key)
             present = filter(None, (each.present for each in items))
             siblings = tuple(each.compiled for each in present if each.compiled)
         format_ = claim.format()
         compilation = Compilation(format_, name, siblings)
         return Validation(text, self._decrypted_text(counterpart, schema), compilation=compilation)
+
+    def _claimed(self, topic: ServiceKey, prefix: str) -> Iterator[Item]:
+        pattern = Pattern(topic.namespace, topic.group, prefix)
+        keys = self._registry.directories.like(topic.group).matching(pattern)
+        return filter(None, map(self._item, keys))
+
+    def in_force(self, name: ServiceKey, prefix: str) -> dict[ServiceKey, list[pb.ConfigVersion]]:
+        """Return the present and trial versions of a claimed item and its siblings, by name."""
+        return {
+            name._replace(service=item.key.service): [
+                version
+                for each in (PRESENT, TRIAL)
+                if (version := item.decoded(item.number_of(each))) and version.compiled
+            ]
+            for item in self._claimed(topic_of(CONFIG, name), prefix)
+        }
 
     def _validation(
         self,

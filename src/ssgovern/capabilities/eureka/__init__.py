@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
+    import ssgovern.capabilities.eureka.addresses
     import ssgovern.capabilities.eureka.port
     import ssgovern.capabilities.eureka.settings
 
@@ -20,6 +21,7 @@ def _describe() -> Capability[None, here.settings.EurekaSettings]:
         "eureka",
         settings=lambda: here.settings.EurekaSettings,
         run=lambda: here.port.run,
+        instance_demands=lambda: here.addresses.demands_of,
     )
 
 

@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ConfigVersion(_message.Message):
-    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision", "keep")
+    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision", "keep", "credential")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -42,6 +42,7 @@ class ConfigVersion(_message.Message):
     COMPILED_FIELD_NUMBER: _ClassVar[int]
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
+    CREDENTIAL_FIELD_NUMBER: _ClassVar[int]
     id: str
     version: int
     type: str
@@ -67,7 +68,8 @@ class ConfigVersion(_message.Message):
     compiled: bytes
     service_revision: int
     keep: ConfigKeep
-    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ...) -> None: ...
+    credential: str
+    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ..., credential: _Optional[str] = ...) -> None: ...
 
 class ConfigKeep(_message.Message):
     __slots__ = ("type", "description", "labels")

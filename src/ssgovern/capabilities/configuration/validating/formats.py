@@ -7,18 +7,27 @@ items are never secret.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capability import capabilities
-from ssgovern.model import ServiceKey
+from ssgovern.model import Demand, ServiceKey
 from ssgovern.model.topics import SCHEMA
 
 
-class ItemFormat(NamedTuple):
-    """The two functions that define an item format. Both must be pure and at module level.
+class Surroundings(NamedTuple):
+    """The compiled forms of the versions in force (present and on trial) around a new version."""
 
-    Both functions take the item's content, followed by the compiled forms of its *siblings*, which
+    stored: Sequence[bytes]
+    """Those of the item itself."""
+    rivals: Mapping[ServiceKey, Sequence[bytes]]
+    """Those of each sibling that the publisher may not publish."""
+
+
+class ItemFormat(NamedTuple):
+    """The functions that define an item format. All must be pure and at module level.
+
+    The first two take the item's content, followed by the compiled forms of its *siblings*, which
     are the other items with the same name prefix. `compile` also takes the item's key first.
     """
 
@@ -26,6 +35,11 @@ class ItemFormat(NamedTuple):
     """Returns the compiled form of an item's content, or raises InvalidArgumentError."""
     is_long: Callable[[bytes, Sequence[bytes]], bool]
     """Whether compiling may be slow, and so must run off the event loop."""
+    demands: Callable[[ServiceKey, bytes, Surroundings], list[Demand]] | None = None
+    """Returns the rights that a content needs on the things that it names, or raises as `compile`.
+
+    A publisher with `config-publish` on everything is not asked for any.
+    """
 
 
 class Compilation(NamedTuple):

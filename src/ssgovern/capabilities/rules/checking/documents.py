@@ -10,8 +10,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.validating.formats import ItemFormat
+from ssgovern.capabilities.configuration.validating.formats import ItemFormat, Surroundings
 from ssgovern.capabilities.rules import limits
+from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
@@ -24,7 +25,7 @@ from ssgovern.capabilities.rules.language.parsing import (
 )
 from ssgovern.capabilities.rules.language.values import DataPath, RuleSyntaxError
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
-from ssgovern.model import ServiceKey
+from ssgovern.model import Demand, ServiceKey
 from ssgovern.text import looks_like
 
 _FREE_TEXT = (
@@ -156,6 +157,25 @@ def _expressions(data: Any, path: DataPath) -> Iterator[tuple[DataPath, str]]:
 
 
 def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> bytes:
+    checked = _check_item(key, content)
+    if len(siblings) >= limits.RULE_DOCUMENTS_PER_SERVICE_MAX:
+        most, service = limits.RULE_DOCUMENTS_PER_SERVICE_MAX, checked.name.service
+        raise LimitExceededError(f"{service} has {most} documents: delete one", limit=most)
+    check_beside(checked, _documents(siblings))
+    return checked.canonical
+
+
+def _demands(key: ServiceKey, content: bytes, around: Surroundings) -> list[Demand]:
+    document = _check_item(key, content).document
+    rivals = {name: _documents(each) for name, each in around.rivals.items()}
+    return list(demands_of(key, document, _documents(around.stored), rivals))
+
+
+def _documents(compiled: Iterable[bytes]) -> list[RuleDocument]:
+    return list(filter(None, (read_canonical(each).document for each in compiled)))
+
+
+def _check_item(key: ServiceKey, content: bytes) -> CheckedDocument:
     name = DocumentName.from_item(key.service)
     if name is None:
         raise InvalidArgumentError(
@@ -163,9 +183,6 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
             f"KIND is one of {', '.join(KINDS)}",
             field="item",
         )
-    if len(siblings) >= limits.RULE_DOCUMENTS_PER_SERVICE_MAX:
-        most = limits.RULE_DOCUMENTS_PER_SERVICE_MAX
-        raise LimitExceededError(f"{name.service} has {most} documents: delete one", limit=most)
     try:
         checked = check_text(content.decode().removeprefix("\ufeff"))
     except UnicodeDecodeError:
@@ -179,9 +196,7 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
             f"{checked.name.title} belongs in the item {checked.name.item} of the group {group}: "
             "`ss-govern rules apply` puts it there",
         )
-    others = (read_canonical(each).document for each in siblings)
-    check_beside(checked, filter(None, others))
-    return checked.canonical
+    return checked
 
 
 def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
@@ -192,4 +207,4 @@ def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     return is_tricky or sum(map(len, texts)) > config_limits.CONFIG_INLINE_BYTES_MAX
 
 
-FORMAT = ItemFormat(_compile, _is_long)
+FORMAT = ItemFormat(_compile, _is_long, _demands)

@@ -46,6 +46,17 @@ class _UnfitError(ValueError):
     """The reason why an expression is rejected."""
 
 
+def literal_start(expression: str) -> tuple[str, bool]:
+    """Return the text with which every match begins, and whether a match is only that text."""
+    start = ""
+    for operator, value in _sre.parse(expression, re.ASCII):
+        if operator is _sre.LITERAL:
+            start += chr(value)
+        elif operator is not _sre.AT:
+            return start, False
+    return start, True
+
+
 @lru_cache(maxsize=256)
 def why_unfit(expression: str) -> str:
     """Return why an expression is not allowed, or "" if it is allowed.

@@ -95,16 +95,18 @@ def entries_at(host: str, entries: Iterable[EntryRule]) -> list[EntryRule]:
     Entries that name the host come first, then those with ever wider wildcards, and last those
     without hosts.
     """
-    ranked = []
-    for entry in entries:
-        widths = [
-            len(each) + (each[0] != "*")
-            for each in entry.hosts or (ANY_HOST,)
-            if each == host or (each[0] == "*" and host.endswith(each[1:]))
-        ]
-        if widths:
-            ranked.append((-max(widths), entry))
+    ranked = [(-rank, entry) for entry in entries if (rank := closeness(host, entry))]
     return [entry for _, entry in sorted(ranked, key=lambda each: each[0])]
+
+
+def closeness(host: str, entry: EntryRule) -> int:
+    """Return 0 if an entry is not tried for a host; else, the higher, the earlier it is tried."""
+    fitting = (
+        each
+        for each in entry.hosts or (ANY_HOST,)
+        if each == host or (each[0] == "*" and host.endswith(each[1:]))
+    )
+    return max((len(each) + (each[0] != "*") for each in fitting), default=0)
 
 
 def encoded(match: Match) -> Match:

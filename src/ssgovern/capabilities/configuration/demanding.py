@@ -1,0 +1,104 @@
+"""Checks a publisher's rights on the things that an item names (`ItemFormat.demands`).
+
+The item's primary checks them, so every port and every way of publishing meets the same check. A
+node that forwards a request names its caller in `ConfigVersion.credential`.
+
+No log entry decides this. Of two concurrent versions, each is checked as if it came first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from ssgovern.api.native.capabilities import NativeRequest
+from ssgovern.capabilities.configuration.service import ConfigService
+from ssgovern.capabilities.configuration.validating.formats import Surroundings, claim_on
+from ssgovern.errors import PermissionDeniedError, RevisionConflictError, UnavailableError
+from ssgovern.model import Demand, ServiceKey
+from ssgovern.service.access import Principal
+from ssgovern.wire.codec import key_from_wire
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+_PUBLISH = "config-publish"
+
+
+def check_version(
+    call: NativeRequest[Any],
+    key: ServiceKey,
+    sent: pb.ConfigVersion,
+    content: bytes,
+    then: Callable[[], None],
+) -> None:
+    """Call `then` if the publisher has the rights that an item's new content needs."""
+    publisher = call.principal
+    if call.is_node and sent.credential:
+        publisher = call.access.principal_of(sent.credential, sent.author)
+        if publisher.refusal:
+            raise UnavailableError(f"the item's node rejects the caller: {publisher.refusal}")
+
+    def check(demands: list[Demand]) -> None:
+        try:
+            for each in demands:
+                call.access.check_demand(publisher, each)
+        except PermissionDeniedError as error:
+            call.note(str(key), error=error)
+            raise
+        then()
+
+    _demands(call, key, content, publisher, check)
+
+
+def check_proposal(
+    call: NativeRequest[Any], proposal: pb.ConfigProposal, then: Callable[[], None]
+) -> None:
+    """Call `then` unless a proposal takes what another team has published since it was made."""
+    key, version = key_from_wire(proposal.item), proposal.version
+
+    def check(demands: list[Demand]) -> None:
+        for each in demands:
+            if each.is_of_rival:
+                raise RevisionConflictError(
+                    f"{each.why}, which was changed since this was proposed: refuse it, and have "
+                    "it proposed again"
+                )
+        then()
+
+    proposer = call.access.principal_named(version.author)
+    _demands(call, key, version.content, proposer, check, after=version.proposal)
+
+
+def _demands(
+    call: NativeRequest[Any],
+    key: ServiceKey,
+    content: bytes,
+    publisher: Principal | None,
+    then: Callable[[list[Demand]], None],
+    *,
+    after: int = 0,
+) -> None:
+    """Compute the demands of a content, beside the siblings that are newer than a revision."""
+    service: ConfigService = call.service
+    claim = claim_on(key.service)
+    format_ = None if claim is None else claim.format()
+    is_limited = publisher is not None and _PUBLISH not in publisher.everywhere
+    if claim is None or format_ is None or format_.demands is None or not (is_limited and content):
+        then([])
+        return
+    assert publisher is not None, "it has limited rights"
+    in_force = service.in_force(key, claim.prefix)
+    own = in_force.pop(key, [])
+    if any(each.content == content for each in own):
+        # What is stored may be published again, as a repeated `config apply` does.
+        then([])
+        return
+    rivals = {
+        name: compiled
+        for name, versions in in_force.items()
+        if publisher.refusal or not call.access.allows(publisher, _PUBLISH, name)
+        if (compiled := [each.compiled for each in versions if each.revision > after])
+    }
+    around = Surroundings([each.compiled for each in own], rivals)
+    texts = [*around.stored, *(each for versions in rivals.values() for each in versions)]
+    long = format_.is_long(content, texts)
+    call.compute(format_.demands, key, content, around, then=then, long=long)

@@ -1,0 +1,101 @@
+"""The rights that a rule document needs on what it names, besides the right to publish it. Pure.
+
+Routes, mirrors, limits and breakers reach only their own service, and so need none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from ssgovern.capabilities.rules.checking.takeovers import takeover
+from ssgovern.capabilities.rules.language.entries import ANY_HOST
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.matching import split_negated
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    ConsumerRule,
+    EntryRule,
+    LaneRule,
+    RuleDocument,
+    SwitchRule,
+)
+from ssgovern.model import Demand, ServiceKey
+
+_PUBLISH = "config-publish"
+_Rights = tuple[tuple[str, ServiceKey], ...]
+
+
+def demands_of(
+    item: ServiceKey,
+    document: RuleDocument,
+    stored: Sequence[RuleDocument],
+    rivals: Mapping[ServiceKey, Sequence[RuleDocument]],
+) -> Iterator[Demand]:
+    """Yield what the publisher of a document needs. The arguments are those of `ItemFormat`."""
+
+    def to_manage(service: str) -> _Rights:
+        # The first right is the narrowest, so that an admin can allow only this.
+        rules = item._replace(service=f"@{service}/ssg-rules.{document.kind}.yaml")
+        key = item._replace(service=service)
+        return (_PUBLISH, rules), ("register", key), ("write", key)
+
+    def to_read(service: str) -> _Rights:
+        return ("read", item._replace(service=service)), *to_manage(service)
+
+    # A collector publishes a document again to throw its switch, with no right but to publish it.
+    followed = {alarm for each in stored for _, alarm in _alarms(each)}
+    for switch, alarm in _alarms(document):
+        if alarm not in followed and (service := alarm.rpartition("/")[0]):
+            yield Demand(f"{switch.id} follows an alarm of {service}", to_read(service))
+    for rule in document.rules:
+        if isinstance(rule, EntryRule):
+            if rule.forward:
+                yield Demand(f"{rule.id} forwards to {rule.forward}", to_manage(rule.forward))
+            if ask := rule.auth.ask:
+                yield Demand(f"{rule.id} asks {ask.service}", to_read(ask.service))
+        elif isinstance(rule, LaneRule):
+            of_all = _PUBLISH, item._replace(service=DocumentName(EVERY_SERVICE, "route").item)
+            for service in _entrances(rule):
+                why = f"requests enter {rule.document} at {service}"
+                yield Demand(why, (*to_manage(service), of_all))
+            if not split_negated(dict(rule.members).get("lane", ()))[0]:
+                why = f"{rule.document} selects members of all services without the label lane"
+                yield Demand(why, (of_all,))
+    for key, versions in rivals.items():
+        for rival in (each for each in versions if each.kind == document.kind):
+            if why := _conflict(document, rival, stored):
+                yield Demand(why, ((_PUBLISH, key),), is_of_rival=True)
+
+
+def _alarms(document: RuleDocument) -> Iterator[tuple[SwitchRule, str]]:
+    return ((e, e.auto.alarm) for e in document.rules if isinstance(e, SwitchRule) and e.auto)
+
+
+def _entrances(lane: LaneRule) -> Iterator[str]:
+    """Yield the patterns of the services at which requests enter, as a grant writes patterns."""
+    for entrance in lane.enter:
+        for pattern in split_negated(entrance.at)[0] or ["*"]:
+            yield "*" if pattern[0] == "~" else pattern
+
+
+def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[RuleDocument]) -> str:
+    """Say what a document takes from another part of its gateway, or return ""."""
+    if found := takeover(document, rival, stored):
+        host = "any host" if found.host == ANY_HOST else found.host
+        return (
+            f"{found.entry.id} would take requests for {found.path} at {host} from {rival.title} "
+            "(choose other hosts or paths, or a higher order)"
+        )
+    taken = {mark for _, mark in _identities(rival)}
+    taken -= {mark for each in stored for _, mark in _identities(each)}
+    for consumer, mark in _identities(document):
+        if mark in taken:
+            what = "name" if mark == consumer.name else "key"
+            return f"{consumer.id} has the {what} of a consumer in {rival.title}"
+    return ""
+
+
+def _identities(document: RuleDocument) -> Iterator[tuple[ConsumerRule, str]]:
+    """Yield each consumer with its name, and with each of its keys."""
+    consumers = (each for each in document.rules if isinstance(each, ConsumerRule))
+    return ((each, mark) for each in consumers for mark in (each.name, *each.keys))
