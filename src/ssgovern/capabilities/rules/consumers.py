@@ -39,6 +39,8 @@ class ConsumerEdit(NamedTuple):
     """The new key for `add` and `add-key`, and the id of a key for `revoke`."""
     note: str = ""
     until: str = ""
+    part: str = ""
+    """The document for `add`; by default, the first that has room."""
 
 
 def new_key(randomness: bytes) -> str:
@@ -68,7 +70,7 @@ async def edit_consumer(
 ) -> tuple[DocumentName, ConfigVersion]:
     """Publish the document that holds a consumer, changed. This ends any trial of it."""
     for tries_left in reversed(range(_TRIES)):
-        name, stored = _place(await _parts(store, gateway), gateway, edit)
+        name, stored = _place(await _parts(store, gateway, edit.part), gateway, edit)
         rules = _edited(_written(stored), edit)
         head = {
             "kind": "consumer",
@@ -94,7 +96,10 @@ async def edit_consumer(
     raise AssertionError("the last try returns or raises")
 
 
-async def _parts(store: RuleStore, gateway: str) -> list[StoredDocument]:
+async def _parts(store: RuleStore, gateway: str, part: str = "") -> list[StoredDocument]:
+    if part:
+        found = await store.beside([DocumentName.from_title(f"{gateway}.consumer.{part}")])
+        return [each for each in found if each.name.kind == "consumer"]
     listed = [each for each in await store.listed(gateway) if each.name.kind == "consumer"]
     if not listed:
         # The listing hides documents for which the right is missing; a read reports that.
@@ -131,6 +136,9 @@ def _place(
         )
     if not holders and edit.action != "add":
         raise NotFoundError(f"{gateway} has no consumer {edit.name!r:.80}", name=edit.name)
+    if edit.part and not holders:
+        name = DocumentName(gateway, "consumer", edit.part)
+        return name, next((each for each in parts if each.name == name), None)
     half = limits.RULE_DOCUMENT_BYTES_MAX // 2
     roomy = [e for e in parts if len(_written(e)) < _PER_PART and len(e.text.encode()) < half]
     for each in holders or roomy:

@@ -7,14 +7,14 @@ apply to rules as they do to any item. A node's own client has all rights, so a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVarTuple
 
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
+from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigItem, ConfigVersion
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.doubts import (
     doubts_of,
@@ -27,6 +27,7 @@ from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
 from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.items import (
+    MARK,
     DocumentName,
     check_service,
     item_group,
@@ -167,10 +168,11 @@ class RuleStore:
 
     # --- reading ---------------------------------------------------------------------------
 
-    async def listed(self, *services: str) -> list[ListedDocument]:
+    async def listed(self, *services: str, whole: bool = False) -> list[ListedDocument]:
         """List the documents of the given services, or of all services if none is given.
 
-        The name `*` selects the documents that apply to every service.
+        The name `*` selects the documents that apply to every service. A user who may read only
+        some of a service's documents gets those, or with `whole` a denial.
         """
         for each in services:
             check_service(each)
@@ -181,10 +183,36 @@ class RuleStore:
         found = {
             name: ListedDocument(name, item.version, item.trial)
             for group, prefix in dict.fromkeys(places)
-            for item in await self._items.items(prefix, group=group)
+            for item in await self._visible(prefix, group, whole=whole)
             if (name := DocumentName.from_item(item.name)) and self.group_of(name) == group
         }
         return [found[name] for name in sorted(found)]
+
+    async def _visible(self, prefix: str, group: str, *, whole: bool) -> Sequence[ConfigItem]:
+        try:
+            return await self._items.items(prefix, group=group)
+        except PermissionDeniedError:
+            # A node lists all of a service's documents or none, but filters a wider listing.
+            wider = await self._items.items(prefix.removesuffix(MARK[1:]), group=group)
+            found = [each for each in wider if each.name.startswith(prefix)]
+            if whole or not found:
+                raise
+            return found
+
+    async def beside(self, names: Collection[DocumentName]) -> list[StoredDocument]:
+        """Return the documents of these names' services that the user may read.
+
+        Raises unless the user may read each of the names.
+        """
+        found: list[StoredDocument] = []
+        for service in dict.fromkeys(each.service for each in names):
+            # The first document of a team that may read only its own part finds none.
+            with suppress(PermissionDeniedError):
+                found += await self.stored(service)
+        for name in sorted({*names} - {each.name for each in found}):
+            with suppress(NotFoundError):
+                await self.get(name)
+        return found
 
     async def stored(self, *services: str) -> list[StoredDocument]:
         """Like `listed`, but read the documents too."""
@@ -221,7 +249,8 @@ class RuleStore:
         self, service: str, now_s: float, instead: Iterable[RuleDocument] = ()
     ) -> RuleSet:
         """Return a service's rules, as they would be if `instead` had been published."""
-        documents = {each.name: each.document for each in await self.stored(service, EVERY_SERVICE)}
+        listed = await self.listed(service, EVERY_SERVICE, whole=True)
+        documents = {each.name: each.document for each in await self.read(listed)}
         documents |= {DocumentName.of(each): each for each in instead}
         return rules_for(service, filter(None, documents.values()), now_s)
 
@@ -229,11 +258,13 @@ class RuleStore:
         """Warn of open entries that reach what others guard, once `documents` are published."""
         found: list[str] = []
         for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
+            new = {DocumentName.of(each): each for each in documents if each.service == gateway}
             try:
-                entries = (await self.in_force(gateway, now_s, documents)).entries
+                stored = {each.name: each.document for each in await self.beside(new)}
             except SsGovernError as error:
                 found.append(f"not compared with the other entries of {gateway}: {error.message}")
             else:
+                entries = rules_for(gateway, filter(None, (stored | new).values()), now_s).entries
                 found += (warning for _, warning in exposures(entries))
         return found
 
@@ -263,10 +294,10 @@ class RuleStore:
         """Check a document by itself. Raises InvalidArgumentError."""
         return await self._compute(check_text, text.removeprefix("\ufeff"))
 
-    async def try_publish(self, checked: CheckedDocument) -> None:
-        """Raise if a node would reject the document, alone or together with the other parts."""
+    async def try_publish(self, checked: CheckedDocument, *, force: bool = False) -> None:
+        """Raise if `publish` would."""
         name = checked.name
-        await self._items.check(name.item, checked.text, group=self.group_of(name))
+        await self._items.check(name.item, checked.text, group=self.group_of(name), force=force)
 
     async def publish(
         self,

@@ -63,12 +63,12 @@ async def overview(site: Site, call: ConsoleCall) -> View:
     """Render one gateway's entries and consumers, and links to the group's other gateways."""
     key, renderer, filters = _key_in_query(call), call.renderer, table_query_of(call)
     queries = RuleQueries(site, call, key)
-    if not any(queries.may_see(DocumentName(key.service, kind)) for kind in GATEWAY_KINDS):
-        queries.check(DocumentName(key.service, "entry"), "config-read")
     found, listed = await queries.documents(), await queries.listed()
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     documents = [] if isinstance(found, SsGovernError) else found
     own = [e for e in documents if e.name.kind in GATEWAY_KINDS and e.name.service == key.service]
+    if not (own or any(queries.may_see(DocumentName(key.service, e)) for e in GATEWAY_KINDS)):
+        queries.check(DocumentName(key.service, "entry"), "config-read")
     rows = rule_rows(own, site.backend.runtime.wall_ms() / 1000.0)
     names = () if isinstance(listed, SsGovernError) else (each.name for each in listed)
     others = sorted({each.service for each in names if each.kind == "entry"} - {key.service})

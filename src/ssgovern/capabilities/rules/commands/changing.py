@@ -29,7 +29,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing
 from ssgovern.client.registry import Registry
-from ssgovern.errors import NotFoundError
+from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -76,8 +76,7 @@ async def _plan(
     store: RuleStore, local: Mapping[DocumentName, LocalDocument], *, prune: bool
 ) -> tuple[list[_RuleChange], dict[DocumentName, StoredDocument]]:
     """Compare files with the stored documents, and check the state that would result."""
-    services = () if prune else dict.fromkeys(name.service for name in local)
-    stored = {each.name: each for each in await store.stored(*services)}
+    stored = {each.name: each for each in await (store.stored() if prune else store.beside(local))}
     changes = [
         _RuleChange(name, "change" if name in stored else "add")
         for name, (_, checked) in local.items()
@@ -102,11 +101,26 @@ def _differs(stored: StoredDocument, checked: CheckedDocument) -> bool:
     return stored.text.strip() != checked.text.strip() or stored.document != checked.document
 
 
+async def _denials(store: RuleStore, changed: Sequence[LocalDocument]) -> list[SsGovernError]:
+    """Ask the nodes about rights first, so that a denial does not leave half of the changes."""
+    found: list[SsGovernError] = []
+    for each in changed:
+        try:
+            await store.try_publish(each.checked, force=True)
+        except PermissionDeniedError as error:
+            found.append(error)
+    return found
+
+
 async def _warn(
-    target: Target, registry: Registry, local: Mapping[DocumentName, LocalDocument]
+    target: Target,
+    registry: Registry,
+    local: Mapping[DocumentName, LocalDocument],
+    denials: Sequence[SsGovernError] = (),
 ) -> list[str]:
     documents = (each.checked.document for each in local.values())
-    found = await warnings_for(registry, target.group_name, documents)
+    found = [f"this token cannot apply it: {each.message}" for each in denials]
+    found += await warnings_for(registry, target.group_name, documents)
     for warning in found:
         click.echo(f"warning: {visible(warning)}", err=True)
     return found
@@ -193,6 +207,9 @@ async def apply(
                 f"a trial can only change a document, not {new[0].action} {new[0].name.title}: "
                 "apply it with `rules: []` first"
             )
+        denials = await _denials(store, [local[c.name] for c in changes if c.name in local])
+        if denials and not dry_run:
+            raise denials[0]
         is_release = release is not None and not dry_run
         for change in changes:
             name, before = change.name, stored.get(change.name)
@@ -228,7 +245,7 @@ async def apply(
         # still waits for the clients.
         same = [name for name in local if all(name != each.name for each in changes)]
         # Look the instances up last, so that this cannot delay a change in an emergency.
-        warnings = await _warn(target, registry, local)
+        warnings = await _warn(target, registry, local, denials)
         wait_s = None if dry_run else wait_s
         return await _finish(target, store, changes, wait_s, also=same, warnings=warnings)
 

@@ -83,6 +83,7 @@ async def list_all(target: Target, gateway: str) -> int:
 @consumers.command()
 @click.option("--note", default="", help="Such as whom to contact.")
 @click.option("--until", default="", metavar="DATE", help="The last day, such as 2027-01-15.")
+@click.option("--part", default="", help="The document, on a gateway that teams share.")
 @_edit_options
 @client_command
 async def add(
@@ -90,12 +91,13 @@ async def add(
     name: str,
     note: str,
     until: str,
+    part: str,
     gateway: str,
     comment: str,
     wait_s: float | None,
 ) -> int:
     """Add a consumer, and print its key. The key cannot be shown again."""
-    edit = ConsumerEdit("add", name, new_key(secrets.token_bytes(KEY_BYTES)), note, until)
+    edit = ConsumerEdit("add", name, new_key(secrets.token_bytes(KEY_BYTES)), note, until, part)
     return await _run(target, gateway, edit, comment, wait_s)
 
 

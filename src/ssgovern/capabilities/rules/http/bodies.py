@@ -61,6 +61,7 @@ class ConsumerAsk(Ask):
     key_id: Name = Field(default="", description="for `revoke`: the key to end")
     note: str = Field(default="", max_length=200, description="for `add`")
     until: Name = Field(default="", description="for `add`: the last day, such as 2027-01-15")
+    part: Name = Field(default="", description="for `add`: the document, if teams share a gateway")
     comment: str = Field(default="", max_length=config_limits.CONFIG_COMMENT_BYTES_MAX)
 
 

@@ -131,7 +131,9 @@ async def change_consumer(context: ApiContext, request: ApiRequest) -> Answer:
     key = None
     if body.action in ("add", "add-key"):
         key = consumers.new_key(context.backend.runtime.random_bytes(consumers.KEY_BYTES))
-    edit = consumers.ConsumerEdit(body.action, body.name, key or body.key_id, body.note, body.until)
+    edit = consumers.ConsumerEdit(
+        body.action, body.name, key or body.key_id, body.note, body.until, body.part
+    )
     store = await store_of(context, request, PUBLISH)
     name, version = await consumers.edit_consumer(store, body.gateway, edit, comment=body.comment)
     result = f"version {version.version}" if version.version else f"proposal {version.proposal}"
