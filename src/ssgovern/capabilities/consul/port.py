@@ -48,7 +48,7 @@ async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
         *AgentRoutes(context, settings, directory, reads).routes(),
         *CatalogRoutes(reads).routes(),
         *KeyRoutes(context, store).routes(),
-        *SessionRoutes(context, settings, sessions).routes(),
+        *SessionRoutes(context, settings, sessions, store.session_rights).routes(),
     ):
         router.add(methods, f"v1/{path}", partial(_authenticated, context, settings, handle))
     for part in _UNSUPPORTED:

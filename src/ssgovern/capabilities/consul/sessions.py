@@ -33,6 +33,7 @@ from ssgovern.capabilities.consul.entries import NODE_CHECK, Json, index_of
 from ssgovern.capabilities.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
 from ssgovern.capabilities.consul.locks import DELETE, RELEASE, LockHolder
 from ssgovern.capabilities.consul.reads import agent_of
+from ssgovern.capabilities.consul.session_rights import CREATOR, SessionRights
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey
@@ -120,25 +121,21 @@ class ConsulSessions:
         )
         return session_id
 
-    async def renew(self, session_id: str) -> model_pb2.Instance | None:
-        """Renew a session and return it; return None if it has ended."""
-        found = await self.find(session_id)
-        if found is None or not found.metadata.get("ttl"):
-            return found
+    async def renew(self, found: model_pb2.Instance) -> bool:
+        """Renew a session; return False if it has ended."""
+        if not found.metadata.get("ttl"):
+            return True
         lifetime = _lifetime(found.metadata["ttl"])
         # The length of a lease is capped, so the lease of a session with a very long TTL can expire
         # before the session does. In that case, give the session a new lease.
         revive_ms = lifetime.unhealthy_after_ms if found.persistent else 0
-        name = LeaseName(self._key(session_id), session_id)
-        if await self._context.instance_writer.renew(self._self, name, revive_ms=revive_ms):
-            return found
-        return None
+        name = LeaseName(self._key(found.id), found.id)
+        return await self._context.instance_writer.renew(self._self, name, revive_ms=revive_ms)
 
     async def destroy(self, session_id: str) -> None:
         """End a session, if it exists."""
-        if _ID.fullmatch(session_id):
-            name = LeaseName(self._key(session_id), session_id)
-            await self._context.instance_writer.deregister(self._self, name)
+        name = LeaseName(self._key(session_id), session_id)
+        await self._context.instance_writer.deregister(self._self, name)
 
 
 class SessionRoutes:
@@ -148,8 +145,13 @@ class SessionRoutes:
     """
 
     def __init__(
-        self, context: ProtocolContext, settings: ConsulSettings, sessions: ConsulSessions
+        self,
+        context: ProtocolContext,
+        settings: ConsulSettings,
+        sessions: ConsulSessions,
+        rights: SessionRights,
     ) -> None:
+        self._rights = rights
         self._context = context
         self._settings = settings
         self._sessions = sessions
@@ -193,6 +195,8 @@ class SessionRoutes:
             "behavior": behavior,
             "lock_delay": f"{_lock_delay_ms(sent)}ms",
         }
+        if call.caller.principal is not None:
+            metadata[CREATOR] = call.caller.principal.credential
         return json_response({"ID": await self._sessions.create(call.caller.address, metadata)})
 
     def _checked_ttl(self, ttl: str) -> str:
@@ -207,17 +211,23 @@ class SessionRoutes:
             )
         return ttl if ttl_ms else ""
 
-    async def _renew(self, call: ConsulCall) -> Response:
+    async def _named(self, call: ConsulCall) -> model_pb2.Instance | None:
+        """Return the session in the path, if it exists. Raises unless the caller may use it."""
         self._check(call, "config-publish")
-        session_id = call.request.path["id"]
-        found = await self._sessions.renew(session_id)
-        if found is None:
-            raise NotFoundError(f"Session id '{session_id}' not found")
+        found = await self._sessions.find(call.request.path["id"])
+        if found is not None:
+            await self._rights.check(call.caller, found)
+        return found
+
+    async def _renew(self, call: ConsulCall) -> Response:
+        found = await self._named(call)
+        if found is None or not await self._sessions.renew(found):
+            raise NotFoundError(f"Session id '{call.request.path['id']}' not found")
         return json_response([_document(found)])
 
     async def _destroy(self, call: ConsulCall) -> Response:
-        self._check(call, "config-publish")
-        await self._sessions.destroy(call.request.path["id"])
+        if (found := await self._named(call)) is not None:
+            await self._sessions.destroy(found.id)
         return TRUE
 
     async def _read(self, call: ConsulCall) -> Response:

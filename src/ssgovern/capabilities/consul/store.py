@@ -28,6 +28,7 @@ from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import locks, names
 from ssgovern.capabilities.consul.key_copy import KeyCopy
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite
+from ssgovern.capabilities.consul.session_rights import SessionRights
 from ssgovern.capabilities.consul.sessions import ConsulSessions, holder_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.capabilities.consul.transactions import (
@@ -83,6 +84,8 @@ class KeyStore:
         self._sessions = sessions
         self._namespace, self._group = settings.namespace, settings.kv_group
         self.copy = KeyCopy(context, self._namespace, self._group)
+        every_key = ServiceKey(self._namespace, self._group, "*")
+        self.session_rights = SessionRights(context.access, self.copy, every_key)
         self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """One lock for each key, so that this node makes only one write to a key at a time.
 
@@ -218,6 +221,7 @@ class KeyStore:
                     session = await self._sessions.find(acquirer)
                     if session is None:
                         raise UnknownSessionError
+                    await self.session_rights.check(caller, session)
                     write = write._replace(acquire=holder_of(session))
                 now_ms = self._context.backend.runtime.wall_ms()
                 change = locks.decide_write(found.state, write, now_ms)
@@ -254,6 +258,7 @@ class KeyStore:
                 for each in (each for each in operations if each.verb == "lock"):
                     await self._prepare_lock(each.key)
                     if (session := await self._sessions.find(each.session)) is not None:
+                        await self.session_rights.check(caller, session)
                         holders[each.session] = holder_of(session)
                 states = {key: each.state for key, each in found.items()}
                 now_ms = self._context.backend.runtime.wall_ms()
