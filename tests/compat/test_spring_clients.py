@@ -15,6 +15,7 @@ from forked import run_forked
 from install_spring import RELEASES
 from processes import NodeProcess, free_port
 from proxies import Traffic, get
+from roles import documented_grants, token_with
 from spring_programs import START_S, SpringSite, needs_spring, spring_site
 from waiting import wait_until
 
@@ -104,10 +105,16 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path) -> N
         env |= {"SS_GOVERN_SERVER": ",".join(cluster.addresses), "SS_GOVERN_NAMESPACE": "prod"}
         env |= {"SS_GOVERN_TOKEN": made["token"], "SS_GOVERN_TLS_CA": str(certificates.ca)}
         try:
+            restart(*cluster.nodes.values())
+            token_with(env, "admin")
+            least = "prod default/clients register", "prod default/stock read"
+            token = token_with(env, "clients", *least)
+            cluster.kill()
             caller = spring.probe(
                 *("boot3", "Clients", "ssgovern.namespace=prod", "ssgovern.ssl-bundle=nodes"),
                 f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}",
                 f"spring.ssl.bundle.pem.nodes.truststore.certificate=file:{certificates.ca}",
+                f"ssgovern.token={token}",
             )
             restart(*cluster.nodes.values())
             spring.python("stock")
@@ -124,6 +131,31 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path) -> N
                 restart(*cluster.nodes.values())
                 switch(on=True)
             wait_until(lambda: bool(spring.instances("clients")), caller.said, START_S)
-            assert made["token"] not in caller.said()
+            assert token not in caller.said()
         finally:
             cluster.kill()
+
+
+def test_a_restart_loses_no_call_with_only_the_right_to_register() -> None:
+    """The starter follows its own rules and drains itself, although it may read no service."""
+    with spring_site() as spring:
+        site = spring.site
+        site.node.kill()
+        made = run_forked("access", "init", "--json", "-d", str(site.node.data_dir))
+        site.env["SS_GOVERN_TOKEN"] = json.loads(made.stdout)["token"]
+        spring.restart_node()
+        token = token_with(site.env, "leaf", "default default/clients register")
+        old, new = (spring.probe("boot3", "Clients", f"ssgovern.token={token}") for _ in "12")
+        # A retry would hide a call that reached a stopped instance.
+        once = "{kind: call, service: clients, rules: [{retry: {attempts: 1}}]}"
+        site.apply("{kind: entry, service: gateway, rules: [{forward: clients}]}", once)
+        role = token_with(site.env, "gateway", *documented_grants("gateway", "gateway"))
+        for each in (old, new):
+            each.registered()
+        site.start("gateway", "--port", port := free_port(), "--token", role).says("serves")
+        with Traffic(port, "/discovery/none") as traffic:
+            said = old.stop()
+            traffic.goes_on()
+        assert "drained: 1 callers have confirmed" in said
+        assert "cannot follow services" not in said
+        assert len(spring.instances("clients")) == 1

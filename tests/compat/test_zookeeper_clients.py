@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import secrets
 import signal
 import time
 from collections.abc import Iterator
@@ -14,9 +15,11 @@ from pathlib import Path
 
 import pytest
 from clusters import Cluster, is_whole, until_status
+from forked import run_forked
 from install_zookeeper import BUILT
 from pages import INSTALLED
 from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
+from roles import documented_grants, token_with
 from waiting import wait_until
 
 from ssgovern import blocking
@@ -64,7 +67,7 @@ class Site:
 def site(tmp_path: Path) -> Iterator[Site]:
     # Children of a background job would inherit that it ignores Ctrl-C.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    cluster = Cluster(tmp_path, 3)
+    cluster = Cluster(tmp_path, 3, 0, "--cluster-secret", secrets.token_hex(32))
     for number, node in cluster.nodes.items():
         node.arguments += ("--zookeeper-port", str(PORTS[number]))
     cluster.nodes[3].arguments += ("--nacos-port", "8848")
@@ -141,6 +144,26 @@ def test_dubbo_finds_applications_and_obeys_a_rule(site: Site) -> None:
     reach([consumer], "20883 20884")
     first.interrupt()
     reach([consumer], "20884")
+
+
+def test_dubbo_works_with_the_role_of_a_team(site: Site) -> None:
+    """The role of docs/zookeeper.md covers interfaces, applications, remote metadata and rules."""
+    admin = {**os.environ, "SS_GOVERN_SERVER": ",".join(site.cluster.addresses)}
+    admin["SS_GOVERN_TOKEN"] = token_with(admin, "admin")
+    grants = documented_grants("zookeeper", "shop-dubbo", **{"com.shop.": "Echo"})
+    url = ZOOKEEPER.replace("//", f"//any:{token_with(admin, 'shop-dubbo', *grants)}@")
+    remote = "-Ddubbo.application.metadata-type=remote"
+    only = "-Ddubbo.application.service-discovery.migration=FORCE_APPLICATION"
+    site.start("dubbo3", "team-provider", f"{remote} Echo provider shop-echo 6.0 20890 '{url}'")
+    consumers = [
+        site.consumer("dubbo3", "6.0", "shop-new", url, only),
+        site.consumer("dubbo2", "6.0", "shop-old", url),
+    ]
+    reach(consumers, "20890")
+    switch = "{kind: switch, service: shop-echo, rules: [{name: rush, on: true}]}"
+    assert run_forked("rules", "apply", "-", typed=switch, env=admin).returncode == 0
+    reach(consumers, "failed")
+    assert not [each.log.name for each in site.programs if "NoAuth" in each.log.read_text()]
 
 
 def test_dubbo_2_obeys_a_route_without_a_mapping(site: Site) -> None:

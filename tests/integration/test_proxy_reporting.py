@@ -19,6 +19,7 @@ from certificates import Papers
 from forked import run_forked
 from processes import free_port
 from proxies import Site, get
+from roles import documented_grants, token_with
 from telemetry import Watched
 from waiting import wait_until
 
@@ -62,7 +63,9 @@ class Shop(NamedTuple):
         wait_until(lambda: self.rows(query) == wanted, lambda: str(self.rows(query)))
 
     def start_gateway(self) -> Any:
-        return self.site.start("gateway", "--port", self.port, "--concurrency", 1).says("serves")
+        token = token_with(self.site.env, "gateway", *documented_grants("gateway", "gateway"))
+        options = "--port", self.port, "--concurrency", 1, "--token", token
+        return self.site.start("gateway", *options).says("serves")
 
 
 @pytest.fixture(scope="module")
@@ -121,6 +124,8 @@ def test_spans_join_the_trace(shop: Shop) -> None:
     ports = ("--port", web.port, "--proxy-port", free_port(), "--listen-port", own := free_port())
     with ExitStack() as stack:
         stack.callback(web.stop)
+        least = "default default/web register", "default default/orders read"
+        ports += "--token", token_with(shop.site.env, "web", *least)
         proxy = shop.site.start("proxy", "--service", "web", "--version", "w1", *ports)
         proxy.says("takes calls")
         gateway = shop.start_gateway()

@@ -87,11 +87,15 @@ class LinkedCluster:
         async with self.connect() as registry:
             await registry.wait_connected()
             access = AccessAdministration(registry)
-            own = ["read", "register", "write", "config-publish", *ITEMS]
-            await access.set_role("link", [("default", "*", own)])
             names = ("default/pay", "shop/*", "default/cart")
+            # `carts` is the `vipAddress` of `cart`.
+            copied = [*names, "default/carts", "ssg-sites/*"]
+            own = [("default", each, ["read", "register", "write"]) for each in copied]
+            items = ("default/pay.yaml", "default/@pay/*", "shop/*", "mapping/*")
+            own += [("default", each, ["config-publish", *ITEMS]) for each in items]
+            await access.set_role("link", own)
             grants = [("default", each, ["read"]) for each in names]
-            await access.set_role("export", [*grants, ("default", "*", ITEMS)])
+            await access.set_role("export", [*grants, *(("default", e, ITEMS) for e in items)])
             for role in ("link", "export"):
                 (self.root / role).write_text((await access.create_token(roles=[role])).token)
 
