@@ -76,6 +76,8 @@ class RolloutOperations:
         self._check("config-publish", _item_of(key, plan))
         if not plan.config:
             self._check("write", key)
+        for other in filter(None, (each.rpartition("/")[0] for each in plan.fail_on)):
+            self._check("read", key._replace(service=other))
         if service.registry.placement.apply_version < APPLY_VERSION_WITH_MARKS:
             raise UnsupportedTypeError("not every node can drive rollouts yet: upgrade all")
         last = None if found is None else found.rollout
@@ -144,15 +146,25 @@ class RolloutOperations:
         try:
             self._check("config-approve" if is_approval else "config-publish", item)
         except PermissionDeniedError:
-            if not (asked.command == "abort" and rollout.state == "proposed"):
+            if asked.command != "abort" or not self._may_abort(rollout, item):
                 raise
-            self._check("config-approve", item)
         if is_approval and person_of(self._caller) == person_of(rollout.author):
             raise PermissionDeniedError(
                 "somebody else has to approve your rollout", action="config-approve"
             )
         if asked.number not in (0, rollout.number) or asked.step not in (None, rollout.step):
             raise RevisionConflictError("the rollout has moved on: look at it again")
+
+    def _may_abort(self, rollout: Rollout, item: ServiceKey) -> bool:
+        """Whether a caller that may not publish a rollout's item can end the rollout."""
+        rights = [("config-approve", item)] if rollout.state == "proposed" else []
+        # A service has one rollout at a time, so another team's item must not block it.
+        rights += [("write", rollout.key)] if rollout.plan.config else []
+        for each in rights:
+            with suppress(PermissionDeniedError):
+                self._check(*each)
+                return True
+        return False
 
     async def _started(self, rollout: Rollout) -> Rollout:
         with suppress(TimeoutError):
