@@ -170,11 +170,17 @@ def _compile_entry(
 ) -> tuple[_EntryRoutes, str]:
     """Return an entry's routes, and why they only answer 503, if they do."""
     problem = entry.fault
-    try:
-        matches = _matches(entry.match)
-        similar = _matches(entry.match, is_loose=True) if meaning.is_barrier(entry) else []
-    except ValueError as error:
-        matches, similar, problem = _matches(ALWAYS), [], f"{error}, and so do all later entries"
+    # What Envoy cannot test is left out, so that the entry closes no path of another team.
+    for match, closed in ((entry.match, "for its paths"), (meaning.only_paths(entry.match), "")):
+        try:
+            matches = _matches(match)
+            similar = _matches(match, is_loose=True) if meaning.is_barrier(entry) else []
+        except ValueError as error:
+            problem = f"{error}, and so do all later entries {closed}".rstrip()
+        else:
+            break
+    else:
+        matches, similar = _matches(ALWAYS), []
     lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
     if not problem:
         try:

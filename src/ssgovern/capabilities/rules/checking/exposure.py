@@ -74,12 +74,7 @@ def _sources(entry: EntryRule, inner: str) -> list[str]:
 
 def _path_test(match: Match) -> Callable[[str], bool]:
     """Return whether some request for a path fits a match."""
-
-    def of_path(each: Match) -> Match:
-        excluded = each.not_ if each.not_ and each.not_ == of_path(each.not_) else None
-        return Match(path=each.path, rpc=each.rpc, any=tuple(map(of_path, each.any)), not_=excluded)
-
-    fits = compile_match(of_path(meaning.encoded(match)))
+    fits = compile_match(meaning.only_paths(meaning.encoded(match)))
     return lambda path: fits(PlainRequest(path=path, rpc=path[1:]))
 
 

@@ -120,6 +120,13 @@ def encoded(match: Match) -> Match:
     )
 
 
+def only_paths(match: Match) -> Match:
+    """Return a match that fits every request for a path that may fit `match`."""
+    excluded = match.not_ if match.not_ and match.not_ == only_paths(match.not_) else None
+    alternatives = tuple(map(only_paths, match.any))
+    return Match(path=match.path, rpc=match.rpc, any=alternatives, not_=excluded)
+
+
 def captures_of(entry: EntryRule) -> list[str]:
     """Return the path that a rewrite reads, as text and wildcards in turn."""
     return WILDCARD.split(captured_path(encoded(entry.match)))
