@@ -228,6 +228,8 @@ def gateway(team: Team, other: Team) -> None:
     assert "cannot apply it" in team.run("rules apply - --dry-run", taking[1])
     harmless = team.entries("new", "{answer: {body: new}}", hosts=f"new.{team.host}")
     team.run("rules apply -", f"{harmless[1]}---\n{taking[1]}", code=1)
+    hidden = team.entries("late", f"{{forward: {team.web}, order: 1}}", hosts=other.host)
+    assert "can never match" in team.run("rules apply -", f"{harmless[1]}---\n{hidden[1]}", code=2)
     assert "new" not in team.run("rules list")
     asking = team.entries("ask", f"{{forward: {team.web}, auth: {{ask: {other.web}}}}}")
     with denial("asks", "'read'", other.web):

@@ -7,6 +7,7 @@ check and compile every new version of such an item.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.configuration import limits as config_limits
@@ -166,8 +167,14 @@ def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> byte
 
 
 def _demands(key: ServiceKey, content: bytes, around: Surroundings) -> list[Demand]:
-    document = _check_item(key, content).document
+    checked = _check_item(key, content)
+    document = checked.document
     rivals = {name: _documents(each) for name, each in around.rivals.items()}
+    # Even `force` may not hide a rule behind a rival's: that would fail the rival's next change.
+    for rule, before in hidden_rules([document, *chain(*rivals.values())]):
+        if rule.document == document.title:
+            spot = checked.source.find(("rules", rule.position - 1)).start
+            raise fault_at(spot, _why_hidden(rule, before))
     return list(demands_of(key, document, _documents(around.stored), rivals))
 
 
