@@ -171,7 +171,8 @@ def _demands(key: ServiceKey, content: bytes, around: Surroundings) -> list[Dema
     document = checked.document
     rivals = {name: _documents(each) for name, each in around.rivals.items()}
     # Even `force` may not hide a rule behind a rival's: that would fail the rival's next change.
-    for rule, before in hidden_rules([document, *chain(*rivals.values())]):
+    pairs = ([document, each] for each in chain(*rivals.values()) if each.kind == document.kind)
+    for rule, before in chain.from_iterable(map(hidden_rules, pairs)):
         if rule.document == document.title:
             spot = checked.source.find(("rules", rule.position - 1)).start
             raise fault_at(spot, _why_hidden(rule, before))

@@ -8,6 +8,7 @@ Entries that are off or have ended count too, since their owner can turn them on
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from os.path import commonprefix
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.checking.expressions import literal_start
@@ -55,6 +56,9 @@ def takeover(
         for paths in _paths_of(each.match)
         if each.hosts or not _is_catch_all(paths.pattern)
     ]
+    # A gateway may have thousands of entries, and most documents' paths begin differently.
+    stem = commonprefix([paths.start for _, paths in own])  # noqa: RUF071 - may end in a segment
+    served = [e for e in served if e[1].start.startswith(stem) or stem.startswith(e[1].start)]
     earlier = [each for version in stored for each in _entries(version)]
     # A document's entries share its hosts, so most hosts rank the documents in the same way.
     sides = {each.hosts: each for each in (entries[0], others[0], *earlier)}
