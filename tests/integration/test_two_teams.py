@@ -9,6 +9,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from html import unescape
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, quote_plus
@@ -177,7 +178,7 @@ def ways_of_publishing(team: Team, item: str, text: str) -> dict[str, Callable[[
     def by_http(port: str, method: str, path: str, **more: Any) -> str:
         answer = team.send(port, method, path, **more)
         assert answer.status_code == 403, answer.text
-        return answer.text
+        return unescape(answer.text)
 
     def by_sdk(write: Callable[..., object], *arguments: object, **options: object) -> str:
         with pytest.raises(PermissionDeniedError) as raised:
@@ -191,7 +192,11 @@ def ways_of_publishing(team: Team, item: str, text: str) -> dict[str, Callable[[
         {"KV": {"Verb": "set", "Key": key, "Value": b64encode(text.encode()).decode()}}
         for key in (item, f"{team.name}-note")
     ]
+    part = item.split(".")[-2]
+    console = f"/do/rules/default/default/gateway/publish?kind=entry&part={part}"
+    as_its_page = {"data": {"text": quote(text)}, "headers": {"x-ss-govern-console": "1"}}
     return {
+        "console": partial(by_http, "http2", "POST", console, **as_its_page),
         "apply": partial(team.run, "rules apply -", text, code=1),
         "SDK": partial(by_sdk, items.publish, item, text),
         "check": partial(by_sdk, items.check, item, text),
@@ -246,6 +251,8 @@ def gateway(team: Team, other: Team) -> None:
         assert company.served("www.example", f"/{each.name}/1") == each.web
     page = team.send("http3", "GET", "/gateway").text
     assert (team.host in page, other.host in page) == (True, False)
+    editor = f"/rules/default/default/gateway/edit?kind=entry&part={team.name}-own&rule=1"
+    assert team.web in team.send("http3", "GET", editor).raise_for_status().text
 
 
 def approval(team: Team, other: Team) -> None:
