@@ -7,6 +7,7 @@ import random
 import sqlite3
 import subprocess
 import sys
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
@@ -27,6 +28,7 @@ from processes import NodeProcess
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from transacting import coordinator_of
+from waiting import wait_until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
@@ -343,6 +345,33 @@ def test_a_resource_takes_the_connection_from_its_library(empty: Any, node: str)
 
     asyncio.run(main())
     engine.dispose()
+
+
+def test_a_thread_that_hangs_or_exits_stops_no_other_order(node: str) -> None:
+    """A handler that has exceeded its time is repeated beside it, and undone again at its end."""
+    go_on, calls = threading.Event(), list[str]()
+
+    def charge(step: Step) -> str:
+        calls.append("do")
+        if len(calls) == 1:
+            go_on.wait(100)
+        elif len(calls) == 2:
+            sys.exit(1)
+        return "charge"
+
+    with ssgovern.blocking.connect(node, timeout=60) as registry:
+        card, no = registry.resource("card", timeout=1), registry.resource("no")
+        card.do(charge), card.undo(lambda step: calls.append(f"undo {step.result}"))
+        no.undo(lambda _step: None)
+
+        @no.do
+        def _(step: Step) -> None:
+            raise Refused
+
+        assert registry.saga("hangs", [("card", 1), ("no", 1)], timeout=100).state == "undone"
+        assert calls == ["do"] * 3 + ["undo charge"]
+        go_on.set()
+        wait_until(lambda: calls[4:] == ["undo charge"])
 
 
 @pytest.mark.parametrize("kind", CREATE)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -117,7 +117,7 @@ class CapabilityClient:
         """Let `close` wait for some work while the client is open. A repeat sets the time."""
         self._client._finishing[finish] = seconds_max
 
-    def cancel_on_close(self, task: asyncio.Task[None]) -> None:
+    def cancel_on_close(self, task: asyncio.Task[Any]) -> None:
         """Let the client cancel a task, and wait for it, when it closes."""
         tasks = self._client._capability_tasks
         tasks[task] = None

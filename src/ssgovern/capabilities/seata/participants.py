@@ -129,13 +129,16 @@ class Participants:
             if answer.status not in _UNKNOWN_XA:
                 break
         result, reason = result_of(order, answer, self._wall_ms())
-        if result == pb.OK and answer.status == BranchStatus.CONFIRM_UNKNOWN_XA:
-            _logger.warning(
-                "transaction %s has committed, but %s does not know its XA branch %d: it was lost,"
-                " unless the log of %s shows its commit",
-                *(order.id, order.resource, order.number, order.application),
+        if result == pb.OK and answer.status in _UNKNOWN_XA:
+            reason = (
+                f"the database does not know XA branch {order.number}: its work is lost or still"
+                f" prepared, unless the log of {order.application} shows its end"
             )
-        return pb.Answer(result=result, reason=reason)
+            _logger.warning("transaction %s, %s: %s", order.id, order.resource, reason)
+        # With this finding, the primary accepts an unknown branch only after a lost answer.
+        has_failed = answer.status not in (0, BranchStatus.CONFIRMED, BranchStatus.UNDONE)
+        finding = pb.NOT_DONE if has_failed and order.kind == pb.CONFIRM else pb.NO_FINDING
+        return pb.Answer(result=result, reason=reason, finding=finding)
 
     def _candidates(self, order: pb.Order) -> Iterable[Participant]:
         """Return the connection that joined, else its application's; for AT, else any."""

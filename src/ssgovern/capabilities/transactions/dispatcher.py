@@ -25,7 +25,16 @@ _PROCESS, _APPLICATION, _ANY, _STEPS = "process", "application", "any", "steps"
 
 
 class _Order:
-    __slots__ = ("encoded", "failures", "last_error", "place", "route", "routes", "worker")
+    __slots__ = (
+        "encoded",
+        "failures",
+        "last_error",
+        "may_have_run",
+        "place",
+        "route",
+        "routes",
+        "worker",
+    )
 
     def __init__(self, encoded: bytes, routes: tuple[_Route, ...]) -> None:
         self.encoded = encoded
@@ -38,6 +47,8 @@ class _Order:
         """The queue, the worker's leases or the paused orders that list this order."""
         self.failures = 0
         self.last_error = ""
+        self.may_have_run = False
+        """Whether a worker may have carried it out without saying so."""
 
 
 class _Worker:
@@ -91,8 +102,11 @@ class Dispatcher:
 
     # --- transactions ----------------------------------------------------------------------
 
-    def follow(self, key: str, transaction: pb.Transaction) -> bool:
-        """Bring a transaction's orders up to date; return whether any is due."""
+    def follow(self, key: str, transaction: pb.Transaction, *, is_inherited: bool = False) -> bool:
+        """Bring a transaction's orders up to date; return whether any is due.
+
+        The orders of a transaction that `is_inherited` may have been sent by an earlier primary.
+        """
         before = self._orders.pop(key, None) or {}
         now: dict[tuple[pb.OrderKind, int], _Order] = {}
         for kind, branch in progress.due(transaction):
@@ -100,6 +114,7 @@ class Dispatcher:
             order = before.pop(name, None)
             if order is None:
                 order = _order_of(transaction, kind, branch)
+                order.may_have_run = is_inherited
                 self._enqueue(order)
             now[name] = order
         for order in before.values():
@@ -115,6 +130,11 @@ class Dispatcher:
         """Forget a transaction's orders, with their failures and pauses."""
         for order in self._orders.pop(key, {}).values():
             self._withdraw(order)
+
+    def may_have_run(self, key: str, answer: pb.Answer) -> bool:
+        """Whether an earlier attempt at an order may have succeeded, and lost its answer."""
+        order = self._orders.get(key, {}).get((answer.kind, answer.number))
+        return order is None or order.may_have_run
 
     def attempts(self, key: str) -> list[pb.DueOrder]:
         """Describe a transaction's due orders."""
@@ -167,6 +187,7 @@ class Dispatcher:
         worker = self._workers[worker_id]
         self._remove(worker)
         for order in list(worker.leases):
+            order.may_have_run = True
             self._enqueue(order)
 
     def on_failed(self, worker_id: WorkerId, key: str, answer: pb.Answer, now_ms: float) -> None:
@@ -177,6 +198,7 @@ class Dispatcher:
         if answer.is_busy:
             self._enqueue(order)
         else:
+            order.may_have_run |= answer.finding != pb.NOT_DONE
             self._pause(order, answer.reason, now_ms)
 
     def take_deliveries(self, now_ms: float) -> dict[WorkerId, bytes]:
@@ -214,6 +236,7 @@ class Dispatcher:
             if order.worker is None:
                 self._enqueue(order)
             else:
+                order.may_have_run = True
                 lease_ms = order.worker.lease_ms(order.routes[0][1])
                 self._pause(order, f"no answer in {lease_ms / 1000:g} s", now_ms)
 

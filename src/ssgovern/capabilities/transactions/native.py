@@ -292,6 +292,10 @@ def _finish(call: NativeRequest[pb.FinishRequest]) -> None:
         call.check(SERVE, ServiceKey(namespace, DEFAULT_GROUP, resource))
     entries: dict[ShardId, pb.Entry] = {}
     for answer in answers:
+        key = key_of(answer.namespace, answer.id)
+        is_absent = (answer.kind, answer.result, answer.finding) == (pb.CONFIRM, pb.OK, pb.NOT_DONE)
+        if is_absent and not service.dispatcher.may_have_run(key, answer):
+            answer.result = pb.NEVER
         result = answer.result
         validation.check_result(answer.value)
         if result != pb.OK:
@@ -302,7 +306,6 @@ def _finish(call: NativeRequest[pb.FinishRequest]) -> None:
                 entries[shard] = pb.Entry()
             entries[shard].finish.answers.append(answer)
         else:
-            key = key_of(answer.namespace, answer.id)
             service.dispatcher.on_failed(worker, key, answer, call.now_ms)
     for shard, entry in entries.items():
         service.try_propose(shard, entry)

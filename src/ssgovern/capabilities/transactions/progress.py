@@ -68,7 +68,7 @@ def has_taken_effect(transaction: pb.Transaction) -> bool:
     """Whether an initiator has nothing left to wait for."""
     if transaction.state == pb.COMMITTING:
         return all(each.mode == pb.AT for each in remaining(transaction))
-    return transaction.state in ENDED
+    return transaction.state in ENDED or transaction.cause == pb.REUSED
 
 
 def may_have_committed(transaction: pb.Transaction) -> bool:
@@ -161,7 +161,11 @@ def record(
         branch.failure = answer.reason or "the worker gave no reason"
     is_undoing_saga = (transaction.pattern, transaction.state) == (pb.SAGA, pb.UNDOING)
     if version and is_undoing_saga and answer.finding == pb.OTHER_STEPS:
-        transaction.cause = pb.REUSED
+        is_first_sign, transaction.cause = transaction.cause != pb.REUSED, pb.REUSED
+        for earlier in transaction.branches:
+            if earlier.state == pb.BRANCH_DONE and earlier.number < branch.number and is_first_sign:
+                # Without a barrier, its undo would reach the first saga's work by `step.key`.
+                earlier.failure = "the id had other steps, so an undo may take back their work"
 
 
 def _may_reopen(saga: pb.Transaction) -> bool:

@@ -295,9 +295,12 @@ class TransactionService:
                 for wait in [each for each in self._waits[key] if each.is_ready(transaction)]:
                     self._end_wait(wait)
 
-    def _follow(self, key: str, transaction: pb.Transaction) -> None:
+    def _follow(self, key: str, transaction: pb.Transaction, *, is_inherited: bool = False) -> None:
         times = []
-        if self.dispatcher.follow(key, transaction) and not transaction.stuck:
+        if (
+            self.dispatcher.follow(key, transaction, is_inherited=is_inherited)
+            and not transaction.stuck
+        ):
             times.append(transaction.changed_ms + limits.STUCK_AFTER_MS)
         if progress.can_time_out(transaction):
             times.append(transaction.deadline_ms)
@@ -312,7 +315,7 @@ class TransactionService:
             while keys and left:
                 key, left = keys.pop(), left - 1
                 if (transaction := self.led[shard].find(key)) is not None:
-                    self._follow(key, transaction)
+                    self._follow(key, transaction, is_inherited=True)
             if not keys:
                 del self._arriving[shard]
 

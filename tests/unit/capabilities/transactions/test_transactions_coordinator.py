@@ -13,6 +13,7 @@ from transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, workin
 import ssgovern
 from ssgovern.capabilities.transactions import limits
 from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -21,6 +22,7 @@ from ssgovern.errors import (
     PermissionDeniedError,
     RevisionConflictError,
 )
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -164,6 +166,32 @@ def test_an_xa_branch_that_fails_keeps_no_other_prepared(commit: bool) -> None:
         async with working(registry, *dict(joins), answer=answer) as orders:
             await coordinator.decide(xid, commit=commit, wait_s=2)
         assert {each.split()[1] for each in orders} == {"failing", "sound"}
+
+    run(body)
+
+
+@pytest.mark.parametrize("first", [pb.NOT_DONE, pb.NO_FINDING])
+def test_a_branch_that_is_gone_counts_as_confirmed_only_after_a_lost_answer(
+    first: pb.Finding,
+) -> None:
+    """If every attempt has found it missing, it never prepared, and the commit is stuck."""
+    answers = [
+        pb.Answer(result=pb.OK, finding=pb.NOT_DONE, reason="unknown branch"),
+        pb.Answer(result=pb.RETRY, finding=first),
+    ]
+
+    async def answer(_order: pb.Order) -> pb.Answer:
+        return answers.pop()
+
+    async def body(_: ssgovern.Registry, coordinator: Coordinator) -> None:
+        worker = Worker(coordinator.client, answer)
+        worker.offer([pb.Offer(namespace="default", resource="db")])
+        running = asyncio.create_task(worker.run())
+        await coordinator.join(xid := await coordinator.begin("t", 60), "db", pb.XA)
+        status = await coordinator.decide(xid, commit=True, wait_s=5)
+        is_lost = first == pb.NOT_DONE
+        assert (status.state, status.stuck) == (pb.COMMITTING if is_lost else pb.COMMITTED, is_lost)
+        await cancelled(running)
 
     run(body)
 

@@ -225,6 +225,37 @@ async def test_a_handler_that_exceeds_its_time_is_repeated(shop: Shop) -> None:
     assert (await shop.registry.transaction_outcome("a", wait=30)).committed
 
 
+@pytest.mark.parametrize("is_saga", [True, False])
+def test_a_do_without_a_barrier_that_ends_after_its_undo_is_undone_again(is_saga: bool) -> None:
+    """The first `undo` does not wait for it, and finds nothing."""
+
+    @in_a_shop
+    async def run(shop: Shop) -> None:
+        card, undone = shop.registry.resource("card"), []
+        card.confirm(nothing)
+
+        @card.do
+        async def _(step: Step) -> str:
+            await asyncio.sleep(8)
+            return "charge"
+
+        @card.undo
+        async def _(step: Step) -> None:
+            undone.append((step.result, round(now() - began)))
+
+        began = now()
+        if is_saga:
+            await shop.registry.saga("a", [("card", 1)], timeout=3)
+        else:
+            with suppress(ssgovern.RevisionConflictError):
+                async with shop.registry.transaction(timeout=3):
+                    await card.join()
+        await asyncio.sleep(9)
+        assert undone == [(None, 3), ("charge", 8)]
+
+    run()
+
+
 @pytest.mark.parametrize(("takes_s", "closed_s", "runs"), [(5, 5, 1), (99, 15, 2)])
 def test_closing_lets_running_handlers_finish(takes_s: int, closed_s: int, runs: int) -> None:
     """They can still use the client, their answers arrive, and no new order begins."""
@@ -266,3 +297,5 @@ def test_mistakes_in_a_declaration_are_named() -> None:
             registry.resource("a", **options)
     with pytest.raises(InvalidArgumentError, match=r"takes `\(step, db\)`"):
         registry.resource("a", database=nullcontext).do(nothing)
+    with pytest.raises(InvalidArgumentError, match="pass `database=`"):
+        registry.resource("b").do(lambda step, db: None)

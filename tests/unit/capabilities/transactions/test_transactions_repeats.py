@@ -124,6 +124,19 @@ def test_a_forgotten_id_with_other_steps_is_an_error(others: list[tuple[str, int
     run()
 
 
+@in_a_shop
+async def test_other_steps_take_back_nothing_by_the_first_sagas_key(shop: Shop) -> None:
+    """A step without a barrier has run before the conflict shows, so an operator must look."""
+    async with working(shop.registry, "card") as orders:
+        await shop.registry.saga("order", [("card", 1), ("stock", 1)])
+        await shop.forget_ids()
+        with pytest.raises(RevisionConflictError, match="other steps"):
+            await shop.registry.saga("order", [("card", 2), ("stock", 2)])
+        await asyncio.sleep(5)
+    assert (await shop.registry.transaction_outcome("order")).stuck
+    assert (orders, shop.effects) == (["do card"] * 2, ["do stock"])
+
+
 def test_ids_last_for_days_unless_they_are_too_many(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

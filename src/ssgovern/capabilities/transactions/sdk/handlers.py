@@ -23,13 +23,17 @@ def prepared(order: OrderName, handler: Callable[..., Any], connect: Connect | N
     if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
         raise InvalidArgumentError("a generator cannot be a handler: it would never run")
     if connect is None or order == "check":
+        if _takes(handler, 2) and not _takes(handler, 1):
+            raise InvalidArgumentError(
+                f"this `{order}` handler takes `(step, db)`: pass `database=` to `resource`"
+                if connect is None
+                else "a `check` handler takes only the step; with a database, it needs none"
+            )
         return handler
-    try:
-        inspect.signature(handler).bind(None, None)
-    except TypeError:
+    if not _takes(handler, 2):
         raise InvalidArgumentError(
             f"the `{order}` handler of a resource with a database takes `(step, db)`"
-        ) from None
+        )
 
     async def in_barrier(step: Step) -> Any:
         return await _run_async(step, handler, connect())
@@ -47,6 +51,18 @@ def check_with(connect: Connect) -> StepHandler:
         return (_run_async if _is_async(opened) else _run)(step, None, opened)
 
     return check
+
+
+def _takes(handler: Callable[..., Any], count: int) -> bool:
+    try:
+        # A decorator may supply an argument itself.
+        inspect.signature(handler, follow_wrapped=False).bind(*[None] * count)
+    except TypeError:
+        return False
+    except ValueError:
+        # Some built-in functions have no signature.
+        return True
+    return True
 
 
 def _is_async(opened: object) -> bool:

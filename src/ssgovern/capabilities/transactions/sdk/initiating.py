@@ -101,7 +101,7 @@ class Initiator:
         return _outcome_of(await self._ended(status, until_s))
 
     async def _ended(self, status: pb.Status, until_s: float) -> pb.Status:
-        while status.state and status.state not in progress.ENDED:
+        while status.state not in (pb.UNKNOWN, *progress.ENDED) and status.cause != pb.REUSED:
             left_s = until_s - asyncio.get_running_loop().time()
             if left_s < 0.001:
                 break

@@ -11,6 +11,7 @@ import asyncio
 import contextvars
 import inspect
 import logging
+import sys
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -42,6 +43,9 @@ _DECLARING_S = 1.0
 """How long an order waits for its handler, which a starting program may be about to declare."""
 _LEASE_MARGIN_S = 2.0
 """Covers the wait for a slot, and the way of the answer."""
+_SLOW_MS = 1_000
+"""A `do` that took this long, or ended this close to its deadline, may have been overtaken."""
+_UNDO_AGAIN_S = (0.0, 1.0, 2.0, 4.0)
 _ORDERS: dict[int, OrderName] = {
     pb.DO: "do",
     pb.CONFIRM: "confirm",
@@ -196,37 +200,86 @@ class Participant:
             details=order,
             tables=self._tables,
         )
-        slots = self._slots(step)
-        if not await slots.acquire():
+        if not await self._slots(step).acquire():
             return pb.Answer(is_busy=True)
+        if served.timeout_s is None:
+            return await self._answer_in_slot(step, order)
+        running = asyncio.get_running_loop().create_task(
+            self._answer_in_slot(step, order), name="handler"
+        )
+        self.client.cancel_on_close(running)
         try:
-            if served.handler(name) is None:
+            async with asyncio.timeout(served.timeout_s):
+                return await asyncio.shield(running)
+        except TimeoutError:
+            # A thread cannot be stopped, so its task keeps the slot until it ends.
+            if inspect.iscoroutinefunction(served.handler(name)):
+                running.cancel()
+            reason = f"no end in {served.timeout_s:g} s"
+            _logger.warning("%r failed, and will be repeated: %s", step, reason)
+            return pb.Answer(result=pb.RETRY, reason=reason)
+
+    async def _answer_in_slot(self, step: Step, order: pb.Order) -> pb.Answer:
+        now_ms = self.client.runtime.wall_ms
+        try:
+            if self._resources[step.resource].handler(step.order) is None:
                 await asyncio.sleep(_DECLARING_S)
+            began_ms = now_ms()
             with context.continuing(order.traceparent):
-                answer = await self._answer(step, served.timeout_s)
+                answer = await self._answer(step)
+                if step.order == "do" and now_ms() > min(
+                    began_ms + _SLOW_MS, order.deadline_ms - _SLOW_MS
+                ):
+                    await self._maybe_undo_again(step, order, answer.value)
         finally:
-            slots.release()
+            self._slots(step).release()
         answer.finding = step.passage.finding
         return answer
 
-    async def _answer(self, step: Step, timeout_s: float | None) -> pb.Answer:
+    async def _answer(self, step: Step) -> pb.Answer:
         try:
-            async with asyncio.timeout(timeout_s) as limit:
-                returned = await self.run(step)
+            returned = await self.run(step)
             _check_block(step)
             if step.order == "check" and not isinstance(returned, bool):
                 raise TypeError("a `check` handler returns what `step.barrier(db)` yields")
         except Exception as error:
             if _is_refusal(error):
                 return pb.Answer(result=pb.REFUSED, reason=reason_of(_first_of(error)))
-            reason = f"no end in {timeout_s:g} s" if limit.expired() else reason_of(error)
-            _logger.warning(
-                "%r failed, and will be repeated: %s", step, reason, exc_info=not limit.expired()
-            )
-            return pb.Answer(result=pb.RETRY, reason=reason)
+            _logger.warning("%r failed, and will be repeated", step, exc_info=True)
+            return pb.Answer(result=pb.RETRY, reason=reason_of(error))
         if step.order == "check" and not returned:
             return pb.Answer(result=pb.REFUSED)
         return pb.Answer(result=pb.OK, value=self._result_of(step, returned))
+
+    async def _maybe_undo_again(self, late: Step, order: pb.Order, result: bytes) -> None:
+        """Undo a `do` that has no barrier, if its `undo` may have come before its end."""
+        if late.blocks_asked:
+            return
+        try:
+            status = await Coordinator(self.client).status(late.transaction, resource=late.resource)
+        except SsGovernError as error:
+            _logger.warning("%r was slow, and may have ended after its undo: %s", late, error)
+            return
+        if status.state not in (pb.UNDOING, pb.UNDONE) or status.cause == pb.REUSED:
+            return
+        order.result = result
+        step = Step(
+            self.client,
+            late.transaction,
+            late.number,
+            late.resource,
+            "undo",
+            late.payload,
+            details=order,
+            tables=self._tables,
+        )
+        _logger.warning("%r has ended too late, so `undo` runs once more", late)
+        for pause_s in _UNDO_AGAIN_S:
+            await asyncio.sleep(pause_s)
+            if (answer := await self._answer(step)).result != pb.RETRY:
+                break
+        if answer.result != pb.OK:
+            _logger.error("%r has failed for good: undo it by hand (%s)", step, answer.reason)
 
     async def run(self, step: Step) -> Any:
         """Run a step's handler: on the loop if it is asynchronous, else in a thread."""
@@ -275,9 +328,16 @@ class Participant:
             number = (await on_loop(joining)).number
             context.mark_span(xid)
             step = Step(self.client, xid, number, resource, "do", encoded, tables=self._tables)
-            returned = await run(step)
+            began_ms, result = self.client.runtime.wall_ms(), b""
+            try:
+                returned = await run(step)
+                result = self._result_of(step, returned)
+            finally:
+                if self.client.runtime.wall_ms() > began_ms + _SLOW_MS and not isinstance(
+                    sys.exception(), asyncio.CancelledError
+                ):
+                    await on_loop(self._maybe_undo_again(step, pb.Order(mode=pb.TCC), result))
             _check_block(step)
-            result = self._result_of(step, returned)
             await on_loop(coordinator.report(xid, number, resource, tried=result))
         except BaseException as error:
             reason = reason_of(error)
@@ -301,6 +361,8 @@ class Participant:
 
 def _check_block(step: Step) -> None:
     """Raise the error of a barrier block that the handler has caught, and not run again."""
+    if step.blocks_asked > step.blocks_entered:
+        _logger.error("%r has run without its barrier: write `with step.barrier(db):`", step)
     if step.failure is not None:
         raise step.failure
 

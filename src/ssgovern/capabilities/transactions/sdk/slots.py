@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 from ssgovern.runtime.threads import NativeExecutor
@@ -48,22 +47,13 @@ class Slots:
             self._on_free()
 
     async def in_thread(self, function: Callable[..., Any], *values: object) -> Any:
-        """Run a function in a thread. After a cancellation, the thread still counts as taken."""
+        """Run a function in a thread."""
         future = self._threads.submit(contextvars.copy_context().run, function, *values)
         try:
             return await asyncio.wrap_future(future)
-        except asyncio.CancelledError:
-            if not future.cancel():
-                loop = asyncio.get_running_loop()
-
-                def leave(_: object) -> None:
-                    # The loop is closed if the client has been closed meanwhile.
-                    with suppress(RuntimeError):
-                        loop.call_soon_threadsafe(self._leave)
-
-                self.taken += 1
-                future.add_done_callback(leave)
-            raise
+        except SystemExit as error:
+            # It would end the client's loop, where it was meant for one thread.
+            raise RuntimeError("the handler has called sys.exit()") from error
 
     def close(self) -> None:
         """Let the threads end."""

@@ -30,6 +30,8 @@ class Step:
         "_details",
         "_is_in_block",
         "_tables",
+        "blocks_asked",
+        "blocks_entered",
         "failure",
         "has_block",
         "number",
@@ -54,6 +56,7 @@ class Step:
     ) -> None:
         self._client, self._details, self._tables = client, details, tables or BarrierTables()
         self.has_block = self._is_in_block = False
+        self.blocks_asked = self.blocks_entered = 0
         self.failure: Exception | None = None
         """An error of the last block that fails the order, even if the handler catches it."""
         self.transaction = transaction
@@ -124,10 +127,12 @@ class Step:
         (also a session) or Django. The block commits at its end, and an exception rolls it back.
         An order has one block; only one that failed may be run again.
         """
+        self.blocks_asked += 1
         return EitherWith(lambda may_suspend: self._block(db, may_suspend=may_suspend))
 
     @asynccontextmanager
     async def _block(self, db: object, *, may_suspend: bool) -> AsyncIterator[bool]:
+        self.blocks_entered += 1
         database = database_of(db, may_suspend=may_suspend)
         if self.has_block:
             raise InvalidArgumentError(
