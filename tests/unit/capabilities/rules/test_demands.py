@@ -59,6 +59,8 @@ FIRST = "order: -1"
         ("- | /支付/*", f"- | ~/%E6%94%AF.* | {FIRST}"),
         ("- | {rpc: pay.Ledger/*}", f"- | /pay.Ledger/Add | {FIRST}"),
         ("- | /pay.Ledger/*", f"- | {{rpc: '*/Add'}} | {FIRST}"),
+        ("a.test | /*", "- | /shop/* | odd-paths: true"),
+        ("a.test | /pay/*", "a.test | /* | order: 9 | odd-paths: true"),
         ("a.test | /* | order: 1", "a.test | {path: /shop/*, headers: {x-a: b}}"),
     ],
 )
@@ -74,6 +76,7 @@ def test_an_entry_that_comes_first_takes_requests(theirs: str, ours: str) -> Non
         ("a.test | /*", f"'*.test' | /* | {FIRST}"),
         ("a.test | /*", f"- | /* | {FIRST}"),
         ("a.test | /pay/*", "a.test | /*"),
+        ("a.test | /pay/*", "a.test | /shop/* | odd-paths: true"),
         ("a.test | /pay/*", f"a.test | /payments/* | {FIRST}"),
         ("a.test | /", f"a.test | /shop/* | {FIRST}"),
         ("a.test | /pay", f"a.test | /payments | {FIRST}"),
@@ -194,6 +197,13 @@ def test_a_collector_can_throw_a_switch_that_follows_another_service() -> None:
     switch = "{kind: switch, service: web, rules: [{name: s, on: %s, auto: {alarm: pay/busy}}]}"
     assert needed(switch % "false") == ["read pay"]
     assert needed(switch % "true", stored=switch % "false") == []
+    assert needed((switch % "false").replace("pay/", "")) == ["read *"]
+
+
+def test_odd_paths_at_every_host_need_the_right_to_all() -> None:
+    """Such an entry would get them from every host, also from one that is added later."""
+    text = "{kind: entry, service: gateway, rules: [{answer: {body: x}, odd-paths: true}]}"
+    assert (needed(text), needed(text, stored=text)) == (["config-publish @ssg-all/*"], [])
 
 
 def test_a_consumer_takes_neither_the_name_nor_the_key_of_another_part() -> None:
@@ -205,3 +215,9 @@ def test_a_consumer_takes_neither_the_name_nor_the_key_of_another_part() -> None
         assert needed(own, rival=rival) == [f"config-publish {RIVAL.service}"]
         assert needed(own, stored=own, rival=rival) == []
     assert needed(text % ("shop", "mine", "b" * 64), rival=rival) == []
+    entry = (
+        "{kind: entry, service: gateway, rules: [{forward: a, auth: {keys: {consumers: [gone]}}}]}"
+    )
+    assert needed(text % ("shop", "gone", "b" * 64), rival=entry) == [
+        f"config-publish {RIVAL.service}"
+    ]

@@ -16,8 +16,10 @@ from ssgovern.capabilities.rules.language.model import (
     ConsumerRule,
     EntryRule,
     LaneRule,
+    Rule,
     RuleDocument,
     SwitchRule,
+    path_prefixes,
 )
 from ssgovern.model import Demand, ServiceKey
 
@@ -45,12 +47,19 @@ def demands_of(
     # A collector publishes a document again to throw its switch, with no right but to publish it.
     followed = {alarm for each in stored for _, alarm in _alarms(each)}
     for switch, alarm in _alarms(document):
-        if alarm not in followed and (service := alarm.rpartition("/")[0]):
-            yield Demand(f"{switch.id} follows an alarm of {service}", to_read(service))
+        if alarm not in followed:
+            service = alarm.rpartition("/")[0]
+            whose = service or f"any service (write SERVICE/{alarm})"
+            yield Demand(f"{switch.id} follows an alarm of {whose}", to_read(service or "*"))
+    earlier = [rule for each in stored for rule in each.rules]
     for rule in document.rules:
         if isinstance(rule, EntryRule):
             if rule.forward:
                 yield Demand(f"{rule.id} forwards to {rule.forward}", to_manage(rule.forward))
+            if _takes_all_odd_paths(rule) and not any(map(_takes_all_odd_paths, earlier)):
+                # It would take them from hosts that are added later, too.
+                why = f"{rule.id} admits odd paths at every host (give it `hosts` or a path)"
+                yield Demand(why, ((_PUBLISH, item._replace(service="@ssg-all/*")),))
             if ask := rule.auth.ask:
                 yield Demand(f"{rule.id} asks {ask.service}", to_read(ask.service))
         elif isinstance(rule, LaneRule):
@@ -62,13 +71,18 @@ def demands_of(
                 why = f"{rule.document} selects members of all services without the label lane"
                 yield Demand(why, (of_all,))
     for key, versions in rivals.items():
-        for rival in (each for each in versions if each.kind == document.kind):
+        for rival in versions:
             if why := _conflict(document, rival, stored):
                 yield Demand(why, ((_PUBLISH, key),), is_of_rival=True)
 
 
 def _alarms(document: RuleDocument) -> Iterator[tuple[SwitchRule, str]]:
     return ((e, e.auto.alarm) for e in document.rules if isinstance(e, SwitchRule) and e.auto)
+
+
+def _takes_all_odd_paths(rule: Rule) -> bool:
+    is_odd = isinstance(rule, EntryRule) and rule.odd_paths and not rule.hosts
+    return is_odd and "/" in path_prefixes(rule.match)
 
 
 def _entrances(lane: LaneRule) -> Iterator[str]:
@@ -84,9 +98,14 @@ def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[Rule
         host = "any host" if found.host == ANY_HOST else found.host
         return (
             f"{found.entry.id} would take requests for {found.path} at {host} from {rival.title} "
-            "(choose other hosts or paths, or a higher order)"
+            "(choose other hosts or paths, or have an admin publish this entry once)"
         )
     taken = {mark for _, mark in _identities(rival)}
+    # A name that an entry still lists would open that entry to the new consumer's key.
+    listed = (
+        e.auth.keys.consumers for e in rival.rules if isinstance(e, EntryRule) and e.auth.keys
+    )
+    taken.update(*listed)
     taken -= {mark for each in stored for _, mark in _identities(each)}
     for consumer, mark in _identities(document):
         if mark in taken:

@@ -68,12 +68,14 @@ def takeover(
         rankings.setdefault(tuple(closeness(host, each) for each in sides.values()), host)
 
     def is_before(entry: EntryRule, other: EntryRule, rank: dict[tuple[str, ...], int]) -> bool:
+        # An entry with `odd-paths` gets such paths before all entries without it.
         first = -rank[entry.hosts], entry.order, document.part
-        return first < (-rank[other.hosts], other.order, rival.part)
+        is_earlier = first < (-rank[other.hosts], other.order, rival.part)
+        return rank[entry.hosts] > 0 and (is_earlier or entry.odd_paths > other.odd_paths)
 
     for ranking, host in rankings.items():
         rank = dict(zip(sides, ranking, strict=True))
-        if not rank[entries[0].hosts] >= rank[others[0].hosts] > 0:
+        if not (rank[entries[0].hosts] and rank[others[0].hosts]):
             continue
         for other, theirs in served:
             for entry in (each for each, ours in own if _may_share(ours, theirs)):
@@ -90,7 +92,8 @@ def _entries(document: RuleDocument) -> list[EntryRule]:
 def _includes(stored: EntryRule, entry: EntryRule) -> bool:
     """Whether a stored entry receives every request of a new one, for at least as long."""
     lasts = stored.until_s is None or (entry.until_s or float("inf")) <= stored.until_s
-    return (stored.on or not entry.on) and lasts and covers(stored.match, entry.match)
+    is_wider = entry.on > stored.on or entry.odd_paths > stored.odd_paths
+    return lasts and not is_wider and covers(stored.match, entry.match)
 
 
 def _is_catch_all(pattern: str) -> bool:
