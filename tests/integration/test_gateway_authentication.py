@@ -7,14 +7,14 @@ import hmac
 import json
 import re
 import time
-from base64 import urlsafe_b64encode
+from base64 import b64decode, urlsafe_b64encode
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-from entry_gateway import HEAD, Gateway, documents_of, running_gateway, watch
+from entry_gateway import HEAD, Gateway, Reply, documents_of, running_gateway, watch
 from waiting import wait_until
 
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, CredentialWatcher
@@ -132,6 +132,43 @@ def test_a_token_must_be_signed_current_and_meant_for_the_entry(gateway: Gateway
     ):
         assert gateway.status("/", headers) in (401, 403), headers
     assert gateway.received == []
+
+
+def test_a_claim_arrives_with_its_exact_value_or_not_at_all(gateway: Gateway) -> None:
+    """A 64-bit id once reached the service as the nearest double, which is another user's id."""
+    gateway.load(f"""{HEAD}
+- forward: orders
+  auth:
+    jwt:
+      jwks: {json.dumps({"keys": [PUBLIC]})}
+      consumer: uid
+      claims: {{x-a: a, x-inner: org.id, x-url: "https://shop.test/role"}}
+""")
+
+    def call(members: str) -> Reply:
+        signed = f"{coded({'alg': 'EdDSA'})}.{coded(f'{{{members}}}'.encode())}"
+        sent = f"Bearer {signed}.{coded(SIGNER.sign(signed.encode()))}"
+        return gateway.call("/", {"authorization": sent, "x-a": "forged", "ssg-payload": "e30"})
+
+    user = 1874512345678901249
+    seen = call(
+        f'"x": {{"uid": 1}}, "y": "\\"uid\\": 2", "\\u0075id" : {user},'
+        f' "org": {{"a": [{{}}], "id": {user + 1}}}, "https://shop.test/role": "clerk"'
+    ).seen
+    found = [seen.get(each) for each in ("ssg-consumer", "x-inner", "x-url", "x-a", "ssg-payload")]
+    assert found == [str(user), str(user + 1), "clerk", None, None]
+    spelled = {"1.7E1": "17", "0.0": "0", "1.5": "1.500000", "null": None, '""': None}
+    for text in (f"-{user}", "-5", str(2**70), "0.1234567", "123456789012.1", "1.5e300", "false"):
+        spelled[text] = text
+    for text in ("张三 é😀", 'a"b\\u0041/', "17", "x" * 5_000):
+        spelled |= {json.dumps(text, ensure_ascii=each): text for each in (True, False)}
+    for text, wanted in spelled.items():
+        assert call(f'"uid": 17, "a": {text}').seen.get("x-a") == wanted, text
+    for value in (["a b", "c"], [user, {"b": "]"}], {"id": user}, []):
+        arrived = b64decode(call(f'"uid": 17, "a": {json.dumps(value)}').seen["x-a"])
+        assert arrived.decode() == json.dumps(value, separators=(",", ":"))
+    for members in ('"uid": " ann"', '"uid": 1, "a": "b "', '"uid": 1, "uid": 2', '"uid": ""'):
+        assert call(members).status == 401, members
 
 
 def test_key_sets_come_from_an_issuer_or_a_file(gateway: Gateway) -> None:

@@ -49,7 +49,8 @@ def network_of(text: str) -> Resource:
 
 @cache
 def _source() -> str:
-    return files("ssgovern.capabilities.proxy.entries").joinpath("entry.lua").read_text("utf-8")
+    folder = files("ssgovern.capabilities.proxy.entries")
+    return "".join(folder.joinpath(each).read_text("utf-8") for each in ("claims.lua", "entry.lua"))
 
 
 def script_settings(consumers: Iterable[model.ConsumerRule]) -> Resource:
@@ -75,7 +76,6 @@ def token_settings(entries: Iterable[model.EntryRule], credentials: Credentials)
 
 def _provider(check: model.JwtCheck, key_set: str) -> Resource:
     places = [each.partition(":")[::2] for each in check.places]
-    claims = (("ssg-consumer", check.consumer), *check.claims)
     return {
         "issuer": check.issuer,
         "audiences": list(check.audiences),
@@ -90,7 +90,7 @@ def _provider(check: model.JwtCheck, key_set: str) -> Resource:
         ],
         "from_params": [name for source, name in places if source == "query"],
         "from_cookies": [name for source, name in places if source == "cookie"],
-        "claim_to_headers": [{"header_name": name, "claim_name": each} for name, each in claims],
+        "forward_payload_header": "ssg-payload",
     }
 
 
@@ -186,7 +186,7 @@ def script_metadata(
         }
         reserved += auth.ask.copy
     if auth.jwt:
-        told["claims"] = ["ssg-consumer", *dict(auth.jwt.claims)]
+        told["claims"] = {"ssg-consumer": auth.jwt.consumer, **dict(auth.jwt.claims)}
         reserved += dict(auth.jwt.claims)
     if reserved:
         told["reserved"] = {name.replace("_", "-"): name for name in reserved}

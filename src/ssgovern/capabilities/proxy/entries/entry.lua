@@ -2,7 +2,7 @@
 --
 -- Envoy lets a request go on after a fault in a script. So an entry's own route only answers 503,
 -- and the last statement here is the only way to a service. The entry comes as the route's
--- metadata: no text of a rule is part of this script. `KEYS` is put before it.
+-- metadata: no text of a rule is part of this script. `KEYS` and `claims.lua` are put before it.
 local band, bxor, bnot, ror, shr, int = bit.band, bit.bxor, bit.bnot, bit.ror, bit.rshift, bit.tobit
 
 local consumers = {}
@@ -162,10 +162,14 @@ local function is_admitted(request, headers, entry)
       return refuse(request, "403", "This API key is not allowed here.")
     end
   elseif entry.claims then
-    -- Only Envoy's filter for tokens can have set the consumer.
-    local is_valid = (headers:get("ssg-consumer") or "") ~= ""
-    for _, name in ipairs(entry.claims) do is_valid = is_valid and not (headers:get(name) or ""):find("%c") end
-    if not is_valid then return refuse(request, "401", "The token names no consumer.", "Bearer") end
+    -- Only Envoy's filter for tokens can have set this header.
+    local is_exact, values = pcall(claim_headers, request, headers:get("ssg-payload"), entry.claims)
+    headers:remove("ssg-payload")
+    if not is_exact then return refuse(request, "401", "A claim of the token does not fit in a header.", "Bearer") end
+    if not values["ssg-consumer"] then return refuse(request, "401", "The token names no consumer.", "Bearer") end
+    for name, value in pairs(values) do
+      if value then headers:replace(name, value) else headers:remove(name) end
+    end
   end
   return not entry.ask or ask(request, headers, entry.ask)
 end
