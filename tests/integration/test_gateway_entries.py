@@ -111,16 +111,6 @@ def test_the_rules_of_a_callee_see_the_rewritten_path(gateway: Gateway) -> None:
     assert [gateway.status("/api/x", method="PUT") for _ in range(2)] == [200, 429]
 
 
-def test_an_entry_that_envoy_cannot_test_closes_only_its_own_paths(gateway: Gateway) -> None:
-    """One team's pattern for a cookie once closed every later entry, also of other teams."""
-    [problem] = gateway.load(f"""{HEAD}
-- {{match: {{path: /shop/*, cookies: {{beta: "~true|1"}}}}, forward: orders}}
-- {{forward: orders}}
-""")
-    assert "all later entries for its paths" in problem
-    assert [gateway.status(each) for each in ("/shop/1", "/pay/1")] == [503, 200]
-
-
 def test_headers_answers_and_redirects(gateway: Gateway) -> None:
     """Values stay text, and a redirect cannot be bent to another site."""
     gateway.load(f"""{HEAD}

@@ -69,7 +69,7 @@ def request_from(
         lane=lane or pairs("baggage", ",").get("ssg.lane", "").partition(";")[0],
         headers=lowered,
         parameters=dict(reversed(parse_qsl(query, keep_blank_values=True))),
-        cookies=pairs("cookie", ";"),
+        cookies={n: v.removeprefix('"').removesuffix('"') for n, v in pairs("cookie", ";").items()},
     )
 
 

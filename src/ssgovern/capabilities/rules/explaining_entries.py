@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules.language.proxies import gaps_of
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model.instance import Instance
 
-_UNRESERVED = re.compile("%(2[dDeE]|3[0-9]|[46][1-9a-fA-F]|[57][0-9aA]|5[fF]|7[eE])")
+_UNRESERVED = re.compile(meaning.NEEDLESS_ESCAPE)
 _AMBIGUOUS = "the gateway answers 400: a server may read this path as one that is guarded"
 
 
@@ -52,7 +52,7 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     guards = [(meaning.guard_of(each), each.answer) for each in tried[: at + 1]]
     for number, earlier in enumerate(tried[:at]):
         is_passed = meaning.is_barrier(earlier) and len({*guards[number:]}) > 1
-        if is_passed and compile_match(meaning.lookalikes(meaning.encoded(earlier.match)))(outside):
+        if is_passed and _fits(meaning.lookalikes(meaning.encoded(earlier.match)), outside):
             return _answered([], "entry", _AMBIGUOUS, earlier.id)
     if at == len(tried):
         others = sorted({each for entry in rules.entries for each in entry.hosts} - {host})
@@ -119,7 +119,7 @@ def _normal(path: str) -> str:
 
 
 def _fits(match: Match, request: PlainRequest) -> bool:
-    return compile_match(meaning.encoded(match))(request)
+    return compile_match(meaning.in_any_spelling(match))(request)
 
 
 def _is_allowed(entry: EntryRule, request: PlainRequest) -> bool:

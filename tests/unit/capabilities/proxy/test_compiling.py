@@ -12,10 +12,10 @@ from compiled_rules import GATEWAY, SIDECAR, rules_of
 
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.conditions import ROUTES_MAX, route_matches
-from ssgovern.capabilities.proxy.compiling.expressions import numbers, over_bytes
 from ssgovern.capabilities.proxy.xds.encoding import TableEncoder, encode_message, message_class
 from ssgovern.capabilities.proxy.xds.resources import ResourceKind
 from ssgovern.capabilities.rules.language.model import NO_RULES, Match
+from ssgovern.capabilities.rules.language.re2 import numbers, over_bytes
 from ssgovern.capabilities.rules.language.reference import fits_pattern
 from ssgovern.model import Instance
 
@@ -95,10 +95,14 @@ def test_a_forgotten_service_frees_its_filters() -> None:
 
 @pytest.mark.parametrize(
     "match",
-    [Match(lane=("gray",)), Match(query=(("a", ("!b",)),)), Match(cookies=(("a", ("*b",)),))],
+    [
+        Match(lane=("gray",)),
+        Match(query=(("a", ("!b",)),)),
+        Match(cookies=(("a", ("~(a|^)b$c",)),)),
+    ],
 )
 def test_what_an_entry_cannot_match_is_refused(match: Match) -> None:
-    with pytest.raises(ValueError, match="an entry can"):
+    with pytest.raises(ValueError, match=r"an entry can|only at its ends"):
         route_matches(match)
 
 

@@ -13,13 +13,12 @@ from functools import partial
 from ipaddress import ip_network
 from typing import Literal, NamedTuple, TypeAlias
 
-from ssgovern.capabilities.proxy.compiling.expressions import numbers, over_bytes
 from ssgovern.capabilities.proxy.compiling.model import Resource
-from ssgovern.capabilities.rules.language import matching
+from ssgovern.capabilities.rules.language import matching, raw_values
 from ssgovern.capabilities.rules.language.model import CannedAnswer, Match, Patterns
+from ssgovern.capabilities.rules.language.re2 import ROUTES_MAX as ROUTES_MAX
+from ssgovern.capabilities.rules.language.re2 import numbers, over_bytes
 
-ROUTES_MAX = 2_000
-"""The most routes of one service. Envoy tries them one after the other."""
 PATH_HEADER = "ssg-path"
 """The header in which `route_matches` expects the path without its query."""
 
@@ -241,11 +240,13 @@ def _entry_test(key: str, patterns: Patterns) -> Condition:
         return _fits(patterns, _rpc_in)
     if source == "cookie":
         return _fits(patterns, partial(_cookie_in, name))
+    if source == "query":
+        return _fits(patterns, partial(_parameter_in, name))
     if key == "path":
         return header_fits(PATH_HEADER, patterns, is_path=True)
-    if not (header_of(key) or source == "query"):
+    if not header_of(key):
         raise ValueError("an entry cannot match a caller, a lane or an address")
-    return header_fits(header_of(key) or key, patterns)
+    return header_fits(header_of(key), patterns)
 
 
 def _rpc_in(patterns: list[str]) -> Condition:
@@ -259,13 +260,25 @@ def _rpc_in(patterns: list[str]) -> Condition:
     return every(HeaderTest("content-type", "prefix", "application/grpc", fits_empty=False), test)
 
 
+def _parameter_in(name: str, patterns: list[str]) -> Condition:
+    def fits(expression: str) -> Condition:
+        names = raw_values.query_names(name)
+        return some(*(HeaderTest(f"query:{each}", "safe_regex", expression) for each in names))
+
+    strict, lenient = raw_values.query_value(tuple(patterns))
+    is_well_formed = HeaderTest(":path", "safe_regex", raw_values.WELL_FORMED_QUERY, False)
+    return some(fits(strict), lenient != strict and every(opposite(is_well_formed), fits(lenient)))
+
+
 def _cookie_in(name: str, patterns: list[str]) -> Condition:
-    texts = [each.removesuffix("*") for each in patterns]
-    if not all(map(matching.is_literal, texts)):
-        raise ValueError("an entry can match a cookie only by its text, or by `text*`")
-    ways = (re.escape(t) + "[^;]*" * (t != p) for t, p in zip(texts, patterns, strict=True))
-    member = rf'(.*;)?\s*{re.escape(name)}\s*=\s*"?({"|".join(ways)})"?\s*(;.*)?'
-    return HeaderTest("cookie", "safe_regex", member, fits_empty=False)
+    def fits(expression: str) -> Condition:
+        return HeaderTest("cookie", "safe_regex", raw_values.first_cookie(name, expression), False)
+
+    value = raw_values.cookie_value(tuple(patterns))
+    if not any(each.startswith("~") for each in patterns):
+        return fits(f'"?(?:{value})"?')
+    # The quotes are no part of the value, so `.+` must not fit `""`.
+    return some(fits(f'"(?:{value})"'), every(fits(value), opposite(fits('"[^;]*"'))))
 
 
 def header_option(name: str, value: str) -> Resource:

@@ -27,6 +27,7 @@ from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segmen
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
 """The names of the filters."""
+_NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
 _FILTER_CONFIG = "type.googleapis.com/envoy.config.route.v3.FilterConfig"
 ENABLED: Resource = {"@type": _FILTER_CONFIG, "config": {}}
 DISABLED: Resource = {"@type": _FILTER_CONFIG, "disabled": True}
@@ -206,16 +207,25 @@ def _action(entry: model.EntryRule) -> Resource:
         return {"status": str(redirect.status), "origin": origin, **_template(entry, path or "/")}
     if entry.rewrite:
         return {"to": domain_of(entry.forward), **_template(entry, entry.rewrite)}
-    return {"to": domain_of(entry.forward), **({"strip": entry.strip} if entry.strip else {})}
+    stripped = {"strip": entry.strip, "start": f"^{_as_pattern(entry.strip)}/"}
+    return {"to": domain_of(entry.forward), **(stripped if entry.strip else {})}
+
+
+def _as_pattern(text: str) -> str:
+    """Return the Lua pattern of a path's text, whose escapes may be in either case."""
+
+    def spelled(found: re.Match[str]) -> str:
+        digits = "".join(f"[{each.lower()}{each.upper()}]" for each in found[0][1:])
+        return f"%{found[0][0]}{digits}"
+
+    return re.sub(r"%[0-9a-fA-F]{2}|\W", spelled, quote(text, _NEVER_ENCODED))
 
 
 def _template(entry: model.EntryRule, template: str) -> Resource:
     """Return a Lua pattern, and the new path as pieces of text and numbers of its captures."""
     source = captures_of(entry)
     pattern = "".join(
-        ("(.*)" if spans_segments(each) else "([^/]+)")
-        if at % 2
-        else re.sub(r"\W", r"%\g<0>", each)
+        ("(.*)" if spans_segments(each) else "([^/]+)") if at % 2 else _as_pattern(each)
         for at, each in enumerate(source)
     )
     pieces = [

@@ -179,7 +179,7 @@ local function rewritten(headers, entry)
   local path, query = headers:get(":path"):match("^([^?]*)(.*)")
   headers:replace("x-envoy-original-path", path)
   if entry.strip then
-    if (path .. "/"):sub(1, #entry.strip + 1) ~= entry.strip .. "/" then return path, query end
+    if not (path .. "/"):find(entry.start) then return path, query end
     headers:replace("x-forwarded-prefix", entry.strip)
     return #path > #entry.strip and path:sub(#entry.strip + 1) or "/", query
   end

@@ -9,11 +9,15 @@ Invariant: no route of an entry leads to an instance.
 
 from __future__ import annotations
 
+import re
 from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
+from ssgovern.capabilities.proxy.compiling.bounds import has_huge_expression
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
 from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, CompiledService, Resource
@@ -25,8 +29,9 @@ from ssgovern.capabilities.proxy.entries.listeners import (
     GatewayOptions,
     listeners_of,
 )
+from ssgovern.capabilities.rules.checking.expressions import literal_start
 from ssgovern.capabilities.rules.language import entries as meaning
-from ssgovern.capabilities.rules.language.model import ALWAYS, EntryRule, Match, RuleSet
+from ssgovern.capabilities.rules.language.model import ALWAYS, EntryRule, Match, RuleSet, matches_of
 
 __all__ = ["GatewayOptions", "GatewayResources", "compile_gateway", "services_named"]
 
@@ -170,17 +175,11 @@ def _compile_entry(
 ) -> tuple[_EntryRoutes, str]:
     """Return an entry's routes, and why they only answer 503, if they do."""
     problem = entry.fault
-    # What Envoy cannot test is left out, so that the entry closes no path of another team.
-    for match, closed in ((entry.match, "for its paths"), (meaning.only_paths(entry.match), "")):
-        try:
-            matches = _matches(match)
-            similar = _matches(match, is_loose=True) if meaning.is_barrier(entry) else []
-        except ValueError as error:
-            problem = f"{error}, and so do all later entries {closed}".rstrip()
-        else:
-            break
-    else:
-        matches, similar = _matches(ALWAYS), []
+    try:
+        matches, similar = _matches_of(entry, entry.match)
+    except ValueError as error:
+        problem = f"{error}, and so do all later entries for the requests that it may match"
+        matches, similar = _matches_of(entry, _testable_part(entry))
     lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
     if not problem:
         try:
@@ -190,6 +189,40 @@ def _compile_entry(
         else:
             return _EntryRoutes(routes, lookalikes), ""
     return _EntryRoutes([_refusal(each, 503, _CLOSED) for each in matches], lookalikes), problem
+
+
+def _matches_of(entry: EntryRule, match: Match) -> tuple[list[Resource], list[Resource]]:
+    """Return the route matches of an entry, and those of its lookalikes. Raises ValueError."""
+    if not meaning.is_barrier(entry):
+        return _matches(match), []
+    similar = _matches(match, is_loose=True)
+    if any(each.query for each in matches_of(entry)):
+        # Envoy finds a parameter by its name as sent, and a server reads `%76` as `v`.
+        odd = (":path", (rf"~[^?]*\?(.*&)?[^=&]*{meaning.NEEDLESS_ESCAPE}.*",))
+        paths = replace(meaning.only_paths(match), headers=(odd,))
+        similar = [*similar, *_matches(paths, is_loose=True)]
+    return _matches(match), similar
+
+
+def _testable_part(entry: EntryRule) -> Match:
+    """Return the entry's match without the conditions that Envoy cannot test."""
+    own, paths = entry.match, meaning.only_paths(entry.match)
+    starts = tuple(
+        f"~(?i:{re.escape(literal_start(each[1:])[0])}).*" if each[:1] == "~" else each
+        for each in own.path
+        if each[:1] != "!"
+    )
+    kept = ALWAYS
+    # Of two values for one field, the second is narrower.
+    for field in (
+        *({"path": starts}, {"path": own.path}, {"rpc": own.rpc}, {"method": own.method}),
+        *({"any": paths.any}, {"any": own.any}, {"not_": paths.not_}, {"not_": own.not_}),
+        *({name: getattr(own, name)} for name in ("headers", "query", "cookies")),
+    ):
+        with suppress(ValueError):
+            _matches_of(entry, narrower := replace(kept, **field))
+            kept = narrower
+    return kept
 
 
 def _routes(
@@ -246,8 +279,10 @@ def _refusal(match: Resource, status: int, text: str) -> Resource:
 @lru_cache(maxsize=1 << 14)
 def _matches(match: Match, *, is_loose: bool = False) -> list[Resource]:
     """Return the route matches, which must not be changed; with `is_loose`, of lookalikes too."""
-    match = meaning.encoded(match)
-    found = route_matches(meaning.lookalikes(match) if is_loose else match)
+    match = meaning.lookalikes(meaning.encoded(match)) if is_loose else match
+    found = route_matches(meaning.in_any_spelling(match))
+    if has_huge_expression({"match": each} for each in found):
+        raise ValueError("its patterns are too large for Envoy")
     # Envoy tests the path itself faster than a header.
     for each in found:
         for test in each["headers"]:

@@ -14,11 +14,18 @@ from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.validating.formats import ItemFormat, Surroundings
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.demands import demands_of
+from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
 from ssgovern.capabilities.rules.language.items import DocumentName, item_group
-from ssgovern.capabilities.rules.language.model import KINDS, LaneRule, Rule, RuleDocument
+from ssgovern.capabilities.rules.language.model import (
+    KINDS,
+    EntryRule,
+    LaneRule,
+    Rule,
+    RuleDocument,
+)
 from ssgovern.capabilities.rules.language.parsing import (
     canonical_form,
     parse_document,
@@ -132,6 +139,8 @@ def _check_rules(document: RuleDocument, data: Any) -> None:
         if why := why_unfit(expression):
             raise RuleSyntaxError(f"~{expression:.80} is not allowed: {why}", *path)
     for rule in document.rules:
+        if isinstance(rule, EntryRule):
+            check_entry(rule)
         matches = {("rules", rule.position - 1): rule.match}
         if isinstance(rule, LaneRule):
             matches = {("enter", index): each.match for index, each in enumerate(rule.enter)}

@@ -31,6 +31,8 @@ _SEPARATORS = "%2[fF]|%5[cC]"
 _NEVER_MEANT = r"%(0[0-9a-dA-D]|2[eE])"
 MISLEADING = rf".*(%5[cC]|{_NEVER_MEANT}|(/|%2[fF])\.\.?($|[/;%])).*"
 """Paths that `odd-paths` does not admit, since a server may read them as leading upwards."""
+_VARYING = re.compile(r'(%[0-9][a-fA-F]|%[a-fA-F][0-9a-fA-F]|["#<>^`{|}])')
+NEEDLESS_ESCAPE = "%(2[dDeE]|3[0-9]|[46][1-9a-fA-F]|[57][0-9aA]|5[fF]|7[eE])"
 PLAIN_HOST = r"([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?"
 
 Guard = tuple[Authentication, tuple[str, ...], tuple[str, ...], str]
@@ -85,8 +87,8 @@ def _may_begin_with(match: Match, prefix: str) -> bool:
 
 def odd_paths_of(entry: EntryRule) -> str:
     """Return the expression of the paths that begin with one of an entry's prefixes."""
-    starts = (quote(each, punctuation) for each in path_prefixes(entry.match))
-    return f"({'|'.join(map(re.escape, starts))}).*"
+    starts = (_expression_of([quote(each, punctuation)]) for each in path_prefixes(entry.match))
+    return f"({'|'.join(starts)}).*"
 
 
 def entries_at(host: str, entries: Iterable[EntryRule]) -> list[EntryRule]:
@@ -120,6 +122,43 @@ def encoded(match: Match) -> Match:
     )
 
 
+def in_any_spelling(match: Match) -> Match:
+    """Return a match that fits a path however its client encodes what must be encoded.
+
+    curl writes `%e8` for a browser's `%E8`, and only some clients encode `|`.
+    """
+    return replace(
+        match,
+        path=tuple(map(_in_any_spelling, encoded(Match(path=match.path)).path)),
+        any=tuple(map(in_any_spelling, match.any)),
+        not_=match.not_ and in_any_spelling(match.not_),
+    )
+
+
+def _in_any_spelling(pattern: str) -> str:
+    body = pattern.removeprefix("!")
+    pieces = (WILDCARD if is_template(body) else re.compile(r"(\*)")).split(body)
+    if body[:1] == "~" or not any(map(_VARYING.search, pieces[::2])):
+        return pattern
+    return f"{pattern.removesuffix(body)}~{_expression_of(pieces, '(?:{})')}"
+
+
+def _expression_of(pieces: Sequence[str], group: str = "({})") -> str:
+    """Return the expression of text and wildcards in turn, with a `group` for each wildcard."""
+
+    def spelled(text: str) -> str:
+        if not _VARYING.fullmatch(text):
+            return re.escape(text)
+        return f"(?i:{text})" if text[0] == "%" else f"(?i:\\{text}|%{ord(text):02x})"
+
+    return "".join(
+        group.format(".*" if spans_segments(each) else "[^/]+")
+        if index % 2
+        else "".join(map(spelled, _VARYING.split(each)))
+        for index, each in enumerate(pieces)
+    )
+
+
 def only_paths(match: Match) -> Match:
     """Return a match that fits every request for a path that may fit `match`."""
     excluded = match.not_ if match.not_ and match.not_ == only_paths(match.not_) else None
@@ -139,11 +178,7 @@ def filled(template: str, source: list[str], path: str) -> str | None:
     """
     if not WILDCARD.search(template):
         return template
-    expression = "".join(
-        ("(.*)" if spans_segments(each) else "([^/]+)") if index % 2 else re.escape(each)
-        for index, each in enumerate(source)
-    )
-    if (found := re.fullmatch(expression, path)) is None:
+    if (found := re.fullmatch(_expression_of(source), path)) is None:
         return None
     values = dict(zip(source[1::2], found.groups(), strict=True))
     return re.sub("(?<!:)//+", "/", WILDCARD.sub(lambda each: values.get(each[0], ""), template))
@@ -153,8 +188,8 @@ def forwarded_path(entry: EntryRule, path: str) -> str:
     """Return the path that the service receives for a request that fits the entry."""
     if entry.rewrite:
         return filled(entry.rewrite, captures_of(entry), path) or path
-    if entry.strip and f"{path}/".startswith(f"{entry.strip}/"):
-        return path.removeprefix(entry.strip) or "/"
+    if entry.strip and re.match(f"{_expression_of([entry.strip])}(/|$)", path):
+        return path[len(entry.strip) :] or "/"
     return path
 
 

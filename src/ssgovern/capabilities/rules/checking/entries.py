@@ -1,0 +1,83 @@
+"""Rejects new entries that Envoy would not obey as they are written. Pure.
+
+The grammar accepts them, so that those which are stored keep their meaning.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from math import prod
+from urllib.parse import quote
+
+from ssgovern.capabilities.rules.language import raw_values, re2
+from ssgovern.capabilities.rules.language.entries import in_any_spelling
+from ssgovern.capabilities.rules.language.model import EntryRule, Match, Patterns, matches_of
+from ssgovern.capabilities.rules.language.values import RuleSyntaxError
+
+_VARIABLE = re.compile(r"\$([0-9]|\{|(request_)?uri\b)")
+_PROGRAM_MAX = re2.PROGRAM_MAX * 4 // 5
+"""Leaves room for what the gateway puts around an expression."""
+
+
+def check_entry(entry: EntryRule) -> None:
+    """Raise RuleSyntaxError, with the path of the field in the entry's document."""
+    at = ("rules", entry.position - 1)
+    templates = {"rewrite": entry.rewrite, "redirect": entry.redirect.to if entry.redirect else ""}
+    for field, template in templates.items():
+        if found := _VARIABLE.search(template):
+            raise RuleSyntaxError(
+                f"{found[0]} would be sent as it stands: repeat a wildcard of 'match.path', such "
+                "as * or {id}, or write %24 for a dollar sign",
+                *at,
+                field,
+            )
+    try:
+        for match in matches_of(entry):
+            _check_spelling(match)
+            if any(re2.program_size(each) > _PROGRAM_MAX for each in _expressions(match)):
+                raise ValueError("its patterns are too large for Envoy: use fewer or shorter ones")
+        if _most_routes(entry.match)[0] > re2.ROUTES_MAX:
+            raise ValueError(f"it may need more than {re2.ROUTES_MAX} of Envoy's routes: divide it")
+    except ValueError as error:
+        raise RuleSyntaxError(str(error), *at, "match") from None
+
+
+def _regexes(patterns: Patterns) -> list[str]:
+    return [each.removeprefix("!")[1:] for each in patterns if each.removeprefix("!")[:1] == "~"]
+
+
+def _check_spelling(match: Match) -> None:
+    for expression in _regexes(match.path):
+        if found := re.search(r"[^\x00-\x7f]+", expression):
+            raise ValueError(
+                "a regular expression sees the path percent-encoded: write "
+                f"(?i:{quote(found[0][:20])}) for {found[0][:20]}"
+            )
+    for expression in (each for _, patterns in match.query for each in _regexes(patterns)):
+        if {r"\b", r"\B"} & {*re.findall(r"(?s)\\.", expression)}:
+            raise ValueError(r"Envoy cannot find \b in an encoded query: write (^|\W) or (\W|$)")
+
+
+def _expressions(match: Match) -> Iterator[str]:
+    """Yield expressions that are about as large as those which Envoy gets."""
+    paths = in_any_spelling(Match(path=match.path)).path
+    for patterns in (paths, match.rpc, match.method, *(each for _, each in match.headers)):
+        texts = [re.escape(each) for each in patterns if not _regexes((each,))]
+        yield "|".join([*texts, *map(re2.over_bytes, _regexes(patterns))])
+    yield from (raw_values.query_value(patterns).lenient for _, patterns in match.query)
+    for name, patterns in match.cookies:
+        yield raw_values.first_cookie(name, raw_values.cookie_value(patterns))
+
+
+def _most_routes(match: Match) -> tuple[int, int]:
+    """Return upper bounds on the routes for the requests that fit a match, and for the others."""
+    tested = (match.path, match.method, match.rpc, *(each for _, each in match.headers))
+    parts = [(3 if any(p[:1] == "!" for p in each) else 1, 4) for each in tested if each]
+    parts += [(2 * len(raw_values.query_names(name)), 1) for name, _ in match.query]
+    parts += [(3, 1)] * len(match.cookies)
+    if alternatives := [_most_routes(each) for each in match.any]:
+        parts.append((sum(e for e, _ in alternatives), prod(e for _, e in alternatives)))
+    if match.not_ is not None:
+        parts.append(_most_routes(match.not_)[::-1])
+    return prod(e for e, _ in parts), sum(e for _, e in parts)
