@@ -53,7 +53,7 @@ class Site:
         for command in self._commands:
             command.process.wait()
         self.node.kill()
-        for path in self.path.glob("*/envoy.pid"):
+        for path in self.path.rglob("envoy.pid"):
             with path.open() as lock:
                 if not try_lock(lock.fileno()):
                     os.kill(int(lock.read()), signal.SIGKILL)

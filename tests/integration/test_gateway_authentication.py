@@ -158,8 +158,8 @@ def test_a_claim_arrives_with_its_exact_value_or_not_at_all(gateway: Gateway) ->
     found = [seen.get(each) for each in ("ssg-consumer", "x-inner", "x-url", "x-a", "ssg-payload")]
     assert found == [str(user), str(user + 1), "clerk", None, None]
     spelled = {"1.7E1": "17", "0.0": "0", "1.5": "1.500000", "null": None, '""': None}
-    for text in (f"-{user}", "-5", str(2**70), "0.1234567", "123456789012.1", "1.5e300", "false"):
-        spelled[text] = text
+    same = (f"-{user}", "-5", str(2**70), "0.1234567", "123456789012.1", "1.5e300", "false")
+    spelled |= {text: text for text in same}
     for text in ("张三 é😀", 'a"b\\u0041/', "17", "x" * 5_000):
         spelled |= {json.dumps(text, ensure_ascii=each): text for each in (True, False)}
     for text, wanted in spelled.items():

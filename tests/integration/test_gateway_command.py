@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import socket
+import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -176,6 +177,79 @@ def test_an_envoy_that_was_left_draining_is_replaced(site: Site, stack: ExitStac
         callee.go.set()
     stack.callback(start_gateway(site, "killed", port).says("serves").end)
     assert get(port) == (200, "v1")
+
+
+def test_the_next_gateway_serves_while_the_old_one_gives_its_grace(stack: ExitStack) -> None:
+    """One open stream once kept the port shut. The next gateway needs no node, as after a kill."""
+    site = stack.enter_context(running_site())
+    (callee,) = register(site, stack, "slow", "v1")
+    callee.mode = "hang"
+    rules = "[{match: {path: /up}, answer: {body: up}}, {forward: slow}]"
+    site.apply(f"{{kind: entry, service: gateway, rules: {rules}}}")
+    command = ("gateway", "--port", port := free_port(), "--concurrency", 1, "--grace", 600)
+    old = site.start(*command).says("serves")
+    wait_until(lambda: sum(len([*site.path.glob(f"*/*/*.{e}")]) for e in ("list", "whole")) == 5)
+    with ThreadPoolExecutor() as threads:
+        answer = threads.submit(get, port)
+        stack.callback(callee.go.set)
+        wait_until(lambda: bool(callee.seen))
+        site.node.kill()
+        old.process.send_signal(signal.SIGTERM)
+        new = site.start(*command).says("serves")
+        assert (get(port, "/up"), old.process.poll()) == ((200, "up"), None)
+        callee.go.set()
+        assert answer.result() == (200, "v1")
+    assert old.process.wait() == 0
+    assert "another agent" in site.run(f"gateway --port {port}", code=2)
+    new.end(signal.SIGKILL)
+    assert site.start(*command).says("serves").envoy_pid == new.envoy_pid
+    assert get(port, "/up") == (200, "up")
+    site.node.start()
+
+
+def test_an_upgrade_refuses_no_connection_and_a_log_rotates(site: Site, stack: ExitStack) -> None:
+    """SIGUSR2 runs what is installed then, unless that is broken. SIGHUP once killed the agent."""
+    launcher, said, log = (site.path / each for each in ("ss-govern", "said", "access.log"))
+    working = f"#!{sys.executable}\nfrom ssgovern.cli.main import main\nmain()\n"
+    launcher.write_text(working)
+    launcher.chmod(0o755)
+    site.apply("{kind: entry, service: only, rules: [{answer: {body: a}}]}")
+    options = f"--service only --port {(port := free_port())} --concurrency 1 --access-log {log}"
+    output = stack.enter_context(said.open("w"))
+    command = [str(launcher), "gateway", *options.split()]
+    gateway = stack.enter_context(
+        subprocess.Popen(command, env=site.env, stdout=output, stderr=output)
+    )
+    stack.callback(gateway.terminate)
+
+    def connects_until(text: str, times: int = 1) -> None:
+        def is_said() -> bool:
+            assert get(port)[0] == 200, said.read_text()
+            return said.read_text().count(text) == times
+
+        wait_until(is_said, said.read_text)
+
+    wait_until(lambda: "only serves" in said.read_text(), said.read_text)
+    launcher.write_text(f"#!{sys.executable}\nimport half_installed\n")
+    gateway.send_signal(signal.SIGUSR2)
+    connects_until("not upgrading")
+    launcher.write_text(working.replace("main()", "print('new', flush=True); main()"))
+    with Traffic(port):
+        gateway.send_signal(signal.SIGUSR2)
+        connects_until("only serves", 2)
+    assert "\nnew\n" in said.read_text()
+    site.apply("{kind: entry, service: only, rules: [{answer: {body: b}}]}")
+    assert get(port) == (200, "b")
+
+    rotated = log.rename(log.with_suffix(".1"))
+    gateway.send_signal(signal.SIGHUP)
+    connects_until("reopens the access log")
+    wait_until(
+        lambda: get(port, "/after")[0] == 200 and log.exists() and "/after" in log.read_text()
+    )
+    assert '"status":200' in rotated.read_text()
+    gateway.terminate()
+    assert (gateway.wait(), is_open(port)) == (0, False)
 
 
 def test_an_entry_that_cannot_work_is_the_only_one_blamed(site: Site, stack: ExitStack) -> None:

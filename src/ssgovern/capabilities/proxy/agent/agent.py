@@ -1,7 +1,7 @@
 """Owns what runs for one proxy: its xDS servers with their steering, and its Envoy.
 
-Invariant: leaving the block ends Envoy, unless a bug is the reason. Envoy then goes on serving, as
-it does when the agent is killed.
+Invariant: leaving the block ends Envoy, unless a bug or an upgrade is the reason. Envoy then goes
+on serving, as it does when the agent is killed.
 """
 
 from __future__ import annotations
@@ -51,6 +51,8 @@ class Agent:
         self.stack = AsyncExitStack()
         """Closed after the agent's tasks have been cancelled."""
         self.envoy: EnvoySupervisor | None = None
+        self.leaves_envoy = False
+        """Whether Envoy is to keep running for the next agent."""
         self._directory = directory
         self._envoy_server: AdsServer | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -79,7 +81,8 @@ class Agent:
                     await cancelled(task)
             if self.envoy is not None and (error is None or isinstance(error, SsGovernError)):
                 await flush_reports_soon()
-                await self.envoy.stop()
+                if not self.leaves_envoy:
+                    await self.envoy.stop()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a task until the agent ends."""

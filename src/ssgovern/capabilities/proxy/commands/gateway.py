@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Callable
 from pathlib import Path
 
 import click
@@ -12,10 +13,12 @@ from ssgovern.capabilities.proxy.agent.gateway import GatewayLayout
 from ssgovern.capabilities.proxy.agent.hosts import HostNames, is_address
 from ssgovern.capabilities.proxy.agent.source import AgentContext
 from ssgovern.capabilities.proxy.commands.options import agent_client, directory_for, envoy_options
+from ssgovern.capabilities.proxy.commands.signals import OperatorSignals
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
 from ssgovern.capabilities.proxy.entries.gateway import GatewayOptions
 from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory, held_in_turn
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.capabilities.rules.language.proxies import reported_by
@@ -36,6 +39,7 @@ Nothing is exposed until a rule of kind `entry` says so: see docs/gateway.md.
 \b
 Envoy is restarted if it ends. It goes on serving if this command is killed, and the same command
 then takes it over. SIGTERM and Ctrl-C wait for requests in flight, and end both.
+SIGUSR2 restarts this command as it is installed now, while Envoy serves. SIGHUP reopens the log.
 """
 
 
@@ -137,17 +141,10 @@ async def gateway(
     ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
     labels = {**meta, "zone": zone} if zone else meta
     announce = announcer(target)
-    directory = directory_for(state_dir, host, min(ports.values()))
-    credentials = CredentialWatcher(certificates, lambda: steering.recompose(), directory.key_sets)
-    if certificates is not None and not credentials.current.certificates:
-        raise ConfigError(f"{certificates} holds no certificate with its key: see docs/gateway.md")
-    supervisor = EnvoySupervisor(
-        find_envoy(envoy), directory, service, announce, concurrency=concurrency
-    )
+    home = directory_for(state_dir, host, min(ports.values()))
+    binary = find_envoy(envoy)
     report = ConnectionReport("the gateway keeps serving what it knows", announce)
-    registry = agent_client(target, directory, "ss-govern gateway", zone, report.on_state_change)
     features = reported_by("gateway", serves=service)
-    context = AgentContext(registry, key, labels, features, HostNames(announce), announce)
 
     async def serve() -> None:
         await agent.wait_serving()
@@ -156,15 +153,39 @@ async def gateway(
         announce(f"{service} serves {urls}")
         if not steering.rules.entries:
             announce(f"nothing is exposed until {service} has rules of kind `entry`")
-        await agent.wait_failed()
+        await signals.wait_upgrade()
 
-    with directory.held(), StopSignals() as stop:
-        async with registry, Agent(context, directory) as agent:
-            with report.while_needed():
-                await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
-                proxy = ProxyIdentity(kind="gateway", service=service, labels=labels)
-                place = ServedPlace(port=min(ports.values()))
-                steering = await agent.steer(proxy, GatewayLayout(options, credentials), place)
-                agent.spawn(credentials.run())
-                await first(serve(), agent.wait_failed(), stop.requested.wait())
-                await first(supervisor.drain(grace_s), stop.forced.wait())
+    with StopSignals() as stop, OperatorSignals(announce) as signals:
+        async with held_in_turn(home, announce) as directory:
+            credentials = _credentials(certificates, lambda: steering.recompose(), directory)
+            supervisor = EnvoySupervisor(
+                binary, directory, service, announce, concurrency=concurrency
+            )
+            name = "ss-govern gateway"
+            registry = agent_client(target, directory, name, zone, report.on_state_change)
+            context = AgentContext(registry, key, labels, features, HostNames(announce), announce)
+            async with registry, Agent(context, directory) as agent:
+                with report.while_needed():
+                    await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
+                    proxy = ProxyIdentity(kind="gateway", service=service, labels=labels)
+                    place = ServedPlace(port=min(ports.values()))
+                    steering = await agent.steer(proxy, GatewayLayout(options, credentials), place)
+                    agent.spawn(credentials.run())
+                    agent.spawn(signals.reopen_logs(supervisor))
+                    await first(serve(), agent.wait_failed(), stop.requested.wait())
+                    agent.leaves_envoy = signals.is_upgrading and not stop.requested.is_set()
+                    if not agent.leaves_envoy:
+                        await first(supervisor.drain(grace_s), stop.forced.wait())
+    if agent.leaves_envoy and stop.requested.is_set():
+        await supervisor.stop()
+    elif agent.leaves_envoy:
+        signals.upgrade()
+
+
+def _credentials(
+    certificates: Path | None, on_change: Callable[[], None], directory: AgentDirectory
+) -> CredentialWatcher:
+    credentials = CredentialWatcher(certificates, on_change, directory.key_sets)
+    if certificates is not None and not credentials.current.certificates:
+        raise ConfigError(f"{certificates} holds no certificate with its key: see docs/gateway.md")
+    return credentials

@@ -266,13 +266,14 @@ def _parameter_in(name: str, patterns: list[str]) -> Condition:
         return some(*(HeaderTest(f"query:{each}", "safe_regex", expression) for each in names))
 
     strict, lenient = raw_values.query_value(tuple(patterns))
-    is_well_formed = HeaderTest(":path", "safe_regex", raw_values.WELL_FORMED_QUERY, False)
-    return some(fits(strict), lenient != strict and every(opposite(is_well_formed), fits(lenient)))
+    whole = HeaderTest(":path", "safe_regex", raw_values.WELL_FORMED_QUERY, fits_empty=False)
+    return some(fits(strict), lenient != strict and every(opposite(whole), fits(lenient)))
 
 
 def _cookie_in(name: str, patterns: list[str]) -> Condition:
     def fits(expression: str) -> Condition:
-        return HeaderTest("cookie", "safe_regex", raw_values.first_cookie(name, expression), False)
+        header = raw_values.first_cookie(name, expression)
+        return HeaderTest("cookie", "safe_regex", header, fits_empty=False)
 
     value = raw_values.cookie_value(tuple(patterns))
     if not any(each.startswith("~") for each in patterns):

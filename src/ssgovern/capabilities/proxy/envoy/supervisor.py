@@ -54,6 +54,7 @@ class EnvoySupervisor:
             ["--concurrency", str(concurrency)] if concurrency else ["--cpuset-threads"]
         )
         self._child: subprocess.Popen[bytes] | None = None
+        self._adopted: int | None = None
 
     def __repr__(self) -> str:
         return f"<EnvoySupervisor pid={self.pid}>"
@@ -74,7 +75,7 @@ class EnvoySupervisor:
 
     def start(self) -> None:
         """Take over the directory's Envoy, or start one. Raises ConfigError."""
-        pid = self.pid
+        pid = self._adopted = self.pid
         self.is_taken_over = pid is not None
         if pid is not None:
             self._announce(f"took over the running Envoy, process {pid}")
@@ -155,6 +156,7 @@ class EnvoySupervisor:
         except UnavailableError as error:
             self._announce(f"Envoy was not drained: {error}")
         else:
+            self._directory.leaving.touch()
             await self.wait_idle(timeout_s)
 
     async def wait_idle(self, timeout_s: float) -> None:
@@ -188,3 +190,8 @@ class EnvoySupervisor:
         # An Envoy that was taken over is not our child, so there is nothing to wait on.
         while self.pid is not None or (self._child is not None and self._child.poll() is None):
             await asyncio.sleep(_POLL_S)
+        # After an upgrade in place it is our child after all, and would remain as a zombie.
+        with suppress(ChildProcessError):
+            while self._adopted is not None and not os.waitpid(self._adopted, os.WNOHANG)[0]:
+                await asyncio.sleep(_POLL_S)
+        self._adopted = None
