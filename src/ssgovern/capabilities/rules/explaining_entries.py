@@ -74,6 +74,7 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     steps.append(ExplainedStep("forward", f"to {entry.forward} as {inner}", entry.id))
     if entry.auth != meaning.OPEN[0] and (consumer := request.header("ssg-consumer")):
         headers["ssg-consumer"] = consumer
+    headers["ssg-entry"] = meaning.header_value_of(entry.id)
     edits = entry.request_headers
     headers = {n: v for n, v in headers.items() if n not in edits.remove} | dict(edits.set)
     seen = replace(outside, path=unquote(inner), caller="", headers={"host": host} | headers)

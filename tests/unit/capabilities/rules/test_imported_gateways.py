@@ -12,6 +12,7 @@ from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.importers import spring_cloud_gateway, zuul
 from ssgovern.capabilities.rules.importers.conversion import convert
+from ssgovern.capabilities.rules.language.reference import holds
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
 
@@ -144,6 +145,40 @@ spring.cloud.gateway:
         "default",
     ):
         assert word in imported.notes
+
+
+def test_a_time_out_holds_only_for_the_routes_that_had_it() -> None:
+    """One route's time-out once cut the exports of another route to the same service."""
+    imported = Imported("""
+spring.cloud.gateway:
+  httpclient.response-timeout: 1s
+  routes:
+  - {id: 导出, uri: "lb://s", predicates: [Path=/export/**], metadata: {response-timeout: -1}}
+  - {id: 慢, uri: "lb://s", predicates: [Host=a.test, Path=/a], metadata: {response-timeout: 9000}}
+  - {id: rest, uri: "lb://s", predicates: ["Path=/b/{x},/c/{x}"], filters: ["SetPath=/{x}/y"]}
+""")
+    own, calls = rules_for("gateway", imported.documents, 0), rules_for("s", imported.documents, 0)
+    for path, wanted in (("/export/1", []), ("/a", [9]), ("/b/1", [1]), ("/c/1", [1])):
+        seen = explain_entry(own, "gateway", "a.test", request_from(path=path)).request
+        assert [e.attempt_timeout_s for e in calls.calls if holds(e.match, seen)] == wanted, path
+
+
+def test_the_server_of_a_url_gets_its_own_name() -> None:
+    """Its virtual hosts depend on that. Eureka's names in capitals lead to their services."""
+    spring = Imported(f"""{ROUTES}
+- {{id: a, uri: "http://files:81", predicates: [Path=/a]}}
+- {{id: b, uri: "http://files:81", predicates: [Path=/b], filters: [PreserveHostHeader]}}
+- {{id: c, uri: "http://files", predicates: [Path=/c], filters: [SetRequestHostHeader=c.test]}}
+- {{id: d, uri: "lb://ORDER-SERVICE"}}""")
+    text = "zuul.routes.a.url=http://files:81\nribbon.MaxAutoRetries=2\n"
+    plain, kept = (Imported(text + e, tool=zuul) for e in ("", "zuul.add-host-header=true"))
+    hosts = [
+        dict(entry.request_headers.set).get("host")
+        for each in (spring, plain, kept)
+        for entry in rules_for("gateway", each.documents, 0).entries
+    ]
+    assert hosts == ["files:81", None, "c.test", None, "files:81", None]
+    assert (spring.way("/d"), "MaxAutoRetries" in plain.notes) == ("order-service/d", True)
 
 
 def test_zuul_strips_prefixes_and_hides_what_it_ignored() -> None:

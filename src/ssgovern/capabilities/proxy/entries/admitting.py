@@ -21,7 +21,7 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, key_set_of
 from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.entries import captures_of
+from ssgovern.capabilities.rules.language.entries import captures_of, header_value_of
 from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
@@ -172,7 +172,7 @@ def script_metadata(
     for service in (entry.forward, auth.ask.service if auth.ask else ""):
         if service and service not in callees:
             raise ClosedEntryError(f"the instances and rules of {service} are not known yet")
-    told: Resource = {"name": quote(entry.id, "#"), "is_behind_proxies": is_behind_proxies}
+    told: Resource = {"name": header_value_of(entry.id), "is_behind_proxies": is_behind_proxies}
     reserved = [*edits.remove, *dict(edits.set)]
     if auth.keys:
         told["keys"] = {"places": [dict([each.partition(":")[::2]]) for each in auth.keys.places]}

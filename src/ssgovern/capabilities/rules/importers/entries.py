@@ -38,6 +38,8 @@ class ForeignRoute:
     """What may have kept requests out, and is not carried over."""
     faults: list[str] = field(default_factory=list)
     """Why the route cannot be carried over."""
+    names: list[str] = field(default_factory=list)
+    """The names of its entries, once they are written."""
 
 
 class EntryWriter:
@@ -90,9 +92,10 @@ class EntryWriter:
             )
         for entry in entries:
             entry |= {"deny": EVERYBODY} if is_closed else {}
-            self._write(route.hosts, entry, is_barrier=is_barrier)
+            self._write(route, entry, is_barrier=is_barrier)
 
-    def _write(self, hosts: list[str], entry: Plain, *, is_barrier: bool) -> None:
+    def _write(self, route: ForeignRoute, entry: Plain, *, is_barrier: bool) -> None:
+        hosts = route.hosts
         key = tuple(sorted(hosts))
         seen = self._copied.setdefault(key, 0)
         head = {"part": f"hosts-{[*self._copied].index(key) + 1}", "hosts": [*key]} if key else {}
@@ -104,6 +107,9 @@ class EntryWriter:
             problem = self.conversion.add(self.gateway, "entry", each, head)
             if problem and "can never match" not in problem and (is_barrier or each is not entry):
                 self._security = self._security or f"the route {each['name']}, which is left out"
+        if not problem:
+            document = self.conversion.documents[self.gateway, f"entry{head.get('part', '')}"]
+            route.names.append(document["rules"][-1]["name"])
         self._barriers += [(hosts, entry)] * is_barrier
         self._copied[key] = len(self._barriers)
 
@@ -205,6 +211,20 @@ def _verify(entry: EntryRule, changes: list[PathChange]) -> None:
             path, wanted = _changed(pattern, changes, tail, "7")
             if forwarded_path(entry, path) != wanted:
                 raise NotCarriedError(f"its rewriting of {pattern} has no equivalent")
+
+
+def send_own_host(route: ForeignRoute, url: str) -> None:
+    """Give a URL's server its own name as `Host`, unless the route sets another."""
+    edits = route.fields.setdefault("headers", {}).setdefault("request", {})
+    host = urlsplit(url).netloc.rpartition("@")[2].removesuffix(":80")
+    edits.setdefault("set", {}).setdefault("host", host)
+
+
+def service_named(name: str, conversion: Conversion) -> str:
+    """Return the service for a name that is looked up in a registry."""
+    if name.isupper():
+        conversion.note(f"forwards to {name.lower()}, which is how the Eureka port lists {name}")
+    return name.lower() if name.isupper() else name
 
 
 def service_at(url: str, name: str, conversion: Conversion) -> str:

@@ -21,9 +21,12 @@ from ssgovern.capabilities.rules.importers.entries import (
     EntryWriter,
     ForeignRoute,
     PathChange,
+    send_own_host,
     service_at,
+    service_named,
 )
 from ssgovern.capabilities.rules.importers.spring_settings import listed, settings_of, values_in
+from ssgovern.capabilities.rules.language.entries import header_value_of
 
 __all__ = ["carry_over", "values_in"]
 
@@ -81,14 +84,34 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
         defaults = as_list(gateway.take("defaultFilters") or None)
         timeout = gateway.child("httpclient").text("responseTimeout")
         routes = [ForeignFields(each) for each in as_list(gateway.take("routes") or None)]
+        readers = []
         for number, fields in sorted(enumerate(routes, 1), key=lambda e: e[1].number("order")):
             name = fields.text("id", str(number))
             with conversion.converting(f"route {name}", fields):
                 if fields.flag("enabled", default=True):
-                    _RouteReader(name, writer, cors, timeout).read(fields, defaults)
+                    (reader := _RouteReader(name, writer, cors, timeout)).read(fields, defaults)
+                    readers.append(reader)
                 else:
                     raise NotCarriedError("it is not enabled")
+        _add_calls(readers, writer)
     writer.finish()
+
+
+def _add_calls(readers: list[_RouteReader], writer: EntryWriter) -> None:
+    """Write the time-outs and retries, each only for the entries of the routes that had it."""
+    by_service: dict[str, list[_RouteReader]] = {}
+    for reader in readers:
+        if "forward" in reader.route.fields and reader.route.names and not reader.route.faults:
+            by_service.setdefault(reader.route.fields["forward"], []).append(reader)
+    for service, own in by_service.items():
+        for at, call in enumerate(calls := [each.call for each in own]):
+            if not call or call in calls[:at]:
+                continue
+            match: Plain = {"caller": writer.gateway}
+            if calls.count(call) < len(calls):
+                names = (name for each in own if each.call == call for name in each.route.names)
+                match["headers"] = {"ssg-entry": [f"*#{header_value_of(e)}" for e in names]}
+            writer.conversion.add(service, "call", {"match": match, **call})
 
 
 class _RouteReader:
@@ -96,13 +119,14 @@ class _RouteReader:
 
     def __init__(self, name: str, writer: EntryWriter, cors: Plain, timeout: str) -> None:
         self._writer, self._conversion = writer, writer.conversion
-        self._route = ForeignRoute(name, fields={"cors": cors} if cors else {})
+        self.route = ForeignRoute(name, fields={"cors": cors} if cors else {})
         self._timeout = timeout
-        self._call: Plain = {}
+        self.call: Plain = {}
         self._limit: Plain = {}
+        self._keeps_host = False
 
     def read(self, fields: ForeignFields, defaults: list[Any]) -> None:
-        route, metadata = self._route, fields.child("metadata")
+        route, metadata = self.route, fields.child("metadata")
         if cors := metadata.child("cors"):
             route.fields |= {"cors": found} if (found := _cors(cors, self._conversion)) else {}
         for key, given in (("predicates", []), ("filters", defaults)):
@@ -135,24 +159,25 @@ class _RouteReader:
 
     def _service(self, uri: str) -> str:
         if found := re.fullmatch(r"(?i)lb:(?:ws:|http:)?//([^/${}:]+)(/.*)?", uri):
-            return found[1]
-        return service_at(uri, self._route.name, self._conversion)
+            if not self._keeps_host:
+                self._conversion.remark("lb:// routes now send the client's Host, not an address")
+            return service_named(found[1], self._conversion)
+        service = service_at(uri, self.route.name, self._conversion)
+        if not self._keeps_host:
+            send_own_host(self.route, uri)
+        return service
 
     def _add_rules(self, service: str, timeout: str) -> None:
         if timeout and not timeout.startswith("-"):
             spelled = timeout.lower().removeprefix("pt")
-            self._call["attempt-timeout"] = (
+            self.call["attempt-timeout"] = (
                 seconds(int(spelled) / 1000) if spelled.isdecimal() else spelled
             )
-        call = {"match": {"caller": self._writer.gateway}, **self._call}
-        known = self._conversion.documents.get((service, "call"), {}).get("rules", [])
-        if self._call and call not in known:
-            self._conversion.add(service, "call", call)
         if self._limit:
-            self._conversion.add(service, "limit", {"name": self._route.name, **self._limit})
+            self._conversion.add(service, "limit", {"name": self.route.name, **self._limit})
 
     def _predicate(self, name: str, arguments: ForeignFields) -> None:
-        route = self._route
+        route = self.route
         if not re.fullmatch("Path|Host|Method|Header|Query|Cookie|(XForwarded)?RemoteAddr", name):
             hint = ": write a `split` in the service's route" if name == "Weight" else ""
             raise NotCarriedError(f"this predicate has no equivalent{hint}")
@@ -179,7 +204,7 @@ class _RouteReader:
             self._conversion.note("other addresses get 403, and do not reach later routes")
 
     def _filter(self, name: str, arguments: ForeignFields) -> None:
-        route, text = self._route, arguments.text
+        route, text = self.route, arguments.text
         if name in ("StripPrefix", "PrefixPath", "SetPath", "RewritePath"):
             route.changes.append(_path_change(name, arguments))
         elif edit := re.fullmatch("(Add|Set|Remove)(Request|Response)(Host)?Header", name):
@@ -195,18 +220,20 @@ class _RouteReader:
                 self._conversion.remark(f"{name} now replaces a header of the same name")
         elif name == "RedirectTo":
             route.fields["redirect"] = {"to": text("url"), "status": _status(text("status"))}
+            self._conversion.note("its redirect now keeps the request's query")
         elif name == "SetStatus":
             route.fields["answer"] = {"status": _status(text("status"))}
         elif name == "Retry":
-            self._call["retry"] = _retry(arguments)
-            self._conversion.remark("Retry applies to all calls of the gateway to that service")
+            self.call["retry"] = _retry(arguments)
         elif name == "RequestRateLimiter" and arguments.has("redis-rate-limiter"):
             self._rate_limit(arguments)
         elif _HARMLESS.fullmatch(name):
             hint = ": write a `breaker` rule" if name in ("CircuitBreaker", "Hystrix") else ""
             self._conversion.note(f"not carried over: {name}{hint}")
             return
-        elif name != "PreserveHostHeader":
+        elif name == "PreserveHostHeader":
+            self._keeps_host = True
+        else:
             route.guards.append(name)
             return
         if unread := list(arguments.unread()):

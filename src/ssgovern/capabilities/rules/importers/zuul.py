@@ -6,7 +6,13 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from ssgovern.capabilities.rules.importers.conversion import Conversion, ForeignFields, seconds
-from ssgovern.capabilities.rules.importers.entries import EntryWriter, ForeignRoute, service_at
+from ssgovern.capabilities.rules.importers.entries import (
+    EntryWriter,
+    ForeignRoute,
+    send_own_host,
+    service_at,
+    service_named,
+)
 from ssgovern.capabilities.rules.importers.spring_settings import listed, settings_of, values_in
 
 __all__ = ["carry_over", "values_in"]
@@ -41,8 +47,12 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
                 writer.add(route)
                 services[route.fields["forward"]] = None
         for service in services:
-            ribbons = (ForeignFields(settings.take(service) or None), settings)
-            found = (ForeignFields(e.take("ribbon") or None).number("ReadTimeout") for e in ribbons)
+            own = settings.take(service) or settings.take(service.upper())
+            places = (ForeignFields(own or None), settings)
+            ribbons = [ForeignFields(each.take("ribbon") or None) for each in places]
+            found = [each.number("ReadTimeout") for each in ribbons]
+            if unread := [name for each in ribbons for name in each.unread()]:
+                conversion.note(f"not carried over from {service}'s ribbon: {', '.join(unread)}")
             if timeout_ms := next(filter(None, found), 0):
                 conversion.note(
                     "ribbon.ReadTimeout now limits a whole attempt; Hystrix is left out"
@@ -62,7 +72,11 @@ def _route(
     fields.ignore("id customSensitiveHeaders")
     path = "/" + fields.text("path", f"/{name}/**").removeprefix("/")
     url, service = fields.text("url"), fields.text("serviceId", name)
-    service = service_at(url, name, conversion) if ":" in url else url or service
+    service = (
+        service_at(url, name, conversion)
+        if ":" in url
+        else service_named(url or service, conversion)
+    )
     own = path[: max(0, path.find("*") - 1)] if fields.flag("stripPrefix", default=True) else ""
     kept = "" if zuul.flag("stripPrefix", default=True) else prefix
     base = urlsplit(url).path.removesuffix("/") if ":" in url else ""
@@ -75,4 +89,6 @@ def _route(
     hidden = listed(source.take("sensitiveHeaders")) if source else _SENSITIVE
     if hidden := [each.lower() for each in (*hidden, *listed(zuul.take("ignoredHeaders")))]:
         route.fields["headers"] = {"request": {"remove": hidden}, "response": {"remove": hidden}}
+    if not zuul.flag("addHostHeader") and ":" in url:
+        send_own_host(route, url)
     return route

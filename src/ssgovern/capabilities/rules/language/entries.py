@@ -39,6 +39,11 @@ Guard = tuple[Authentication, tuple[str, ...], tuple[str, ...], str]
 OPEN: Guard = Authentication(), (), (), ""
 
 
+def header_value_of(entry_id: str) -> str:
+    """Return an entry's id as its service receives it in `ssg-entry`."""
+    return quote(entry_id, "#")
+
+
 def guard_of(entry: EntryRule) -> Guard:
     """Return all that keeps requests out of an entry, or `OPEN`."""
     return entry.auth, entry.allow, entry.deny, entry.fault
