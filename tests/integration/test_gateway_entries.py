@@ -16,6 +16,7 @@ import grpc
 import pytest
 from certificates import ca, node_certificate, now
 from entry_gateway import HEAD, Gateway, documents_of, running_gateway, watch
+from processes import free_port
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
@@ -109,6 +110,20 @@ def test_the_rules_of_a_callee_see_the_rewritten_path(gateway: Gateway) -> None:
     assert (switched.status, switched.headers["a"]) == (503, "b")
     assert [gateway.status("/api/few") for _ in range(3)] == [200, 200, 429]
     assert [gateway.status("/api/x", method="PUT") for _ in range(2)] == [200, 429]
+
+
+def test_a_large_upload_goes_on_to_an_instance_that_accepts_it(gateway: Gateway) -> None:
+    """With Envoy's own buffer of 1 MiB, a refused connection ended it with 503 or 507."""
+    ports = {"dead": free_port(), "alive": gateway.served_port}
+    gateway.instances["files"] = [Instance(name, "127.0.0.1", at) for name, at in ports.items()]
+    gateway.load(f"""{HEAD}- {{forward: files}}
+---
+{{kind: breaker, service: files, rules: [{{level: instance, open-when: {{in-a-row: 100}}}}]}}""")
+    for _ in range(8):
+        with closing(http.client.HTTPConnection("127.0.0.1", gateway.port, timeout=60)) as client:
+            client.request("POST", "/", bytes(8_000_000))
+            answer = client.getresponse()
+            assert (answer.status, json.load(answer)["size"]) == (200, 8_000_000)
 
 
 def test_headers_answers_and_redirects(gateway: Gateway) -> None:

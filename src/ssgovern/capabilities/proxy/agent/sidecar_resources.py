@@ -11,14 +11,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern.capabilities.proxy.compiling.compiler import TABLE
+from ssgovern.capabilities.proxy.compiling.compiler import RETRIED_BODY_BYTES_MAX, TABLE
 from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, extension
 from ssgovern.capabilities.proxy.envoy.bootstrap import pipe_cluster
 from ssgovern.capabilities.proxy.reporting.settings import traced
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json, Resources, keyed
 
-FIRST_BODY_BYTES_MAX = 16 << 20
-"""Envoy keeps the body of the first call to a name, to send it again."""
 _OUTSIDE, _LEARN, _PROGRAM = "ssg-outside", "ssg-learn", "ssg-program"
 _ALL = {"prefix": "/"}
 _UNLIMITED = {
@@ -139,7 +137,7 @@ def _other_routes(port: int) -> list[Json]:
         {
             "match": host_is(r"(?i)[\w.-]*[a-z_-][\w.-]*(:80)?"),
             "route": {"cluster": _LEARN, "timeout": "0s", "internal_redirect_policy": again},
-            "request_body_buffer_limit": FIRST_BODY_BYTES_MAX,
+            "request_body_buffer_limit": RETRIED_BODY_BYTES_MAX,
         },
         {"match": _ALL, "route": _PASS},
     ]

@@ -48,12 +48,14 @@ from ssgovern.capabilities.rules.sdk.context import CallerIdentity, write_labels
 from ssgovern.capabilities.rules.sdk.plans import labels_read_by_callee
 from ssgovern.model import Instance
 
-__all__ = ["TABLE", "RuleCompiler", "grpc_listener"]
+__all__ = ["RETRIED_BODY_BYTES_MAX", "TABLE", "RuleCompiler", "grpc_listener"]
 
 _R = TypeVar("_R", bound=Rule)
 
 TABLE: Resource = {"max_direct_response_body_size_bytes": 4 * RULE_DOCUMENT_BYTES_MAX}
 """Fields that every route table with compiled hosts needs."""
+RETRIED_BODY_BYTES_MAX = 16 << 20
+"""Envoy keeps this much of a request's body, to send it again. A longer one gets no retry."""
 _SACRIFICES = {"breakers": "breaker", "calls": "call", "routes": "route", "switches": "switch"}
 """The kinds of rule that are left out, one after the other, while there are too many routes."""
 
@@ -175,6 +177,7 @@ class RuleCompiler:
         }
         host = {
             "routes": routes.routes,
+            "request_body_buffer_limit": RETRIED_BODY_BYTES_MAX,
             "typed_per_filter_config": self._pool.assign(name, filters) | facts.settings(),
             "request_headers_to_add": [header_option(*each) for each in claims.items() if each[1]],
             "request_headers_to_remove": [*facts.headers(), *claims],
