@@ -92,6 +92,35 @@ def test_what_is_no_service_passes(callees: list[HttpCallee]) -> None:
     assert get(PORT)[0] == 400
 
 
+def test_a_tunnel_to_a_service_carries_calls_under_its_rules(
+    site: Site, registry: ssgovern.blocking.Registry, callees: list[HttpCallee]
+) -> None:
+    """Node's `fetch` tunnels plain HTTP too. The second tunnel is to a name that is known."""
+    for each in callees:
+        registry.register("fetched", host="127.0.0.1", port=each.port, version=each.name)
+    site.apply(
+        "{kind: route, service: fetched, rules: [{match: {path: /new}, to: {version: v2}}]}",
+        "{kind: limit, service: fetched, rules: [{at: caller, rate: 4/h}]}",
+    )
+    statuses = []
+    for _ in range(3):
+        with closing(http.client.HTTPConnection("127.0.0.1", PORT, timeout=60)) as tunnel:
+            tunnel.set_tunnel("fetched", 80)
+            for _ in range(2):
+                tunnel.request("GET", "/new")
+                with tunnel.getresponse() as answer:
+                    statuses.append((answer.status, answer.read())[0])
+    assert (statuses, len(callees[1].seen)) == ([200] * 4 + [429] * 2, 4)
+
+
+def test_the_upgrade_that_apache_s_client_offers_is_ignored(
+    registry: ssgovern.blocking.Registry, callees: list[HttpCallee]
+) -> None:
+    """HttpClient 5.4 sends it with every GET, and once got 403."""
+    registry.register("offered", host="127.0.0.1", port=callees[0].port)
+    assert get(PORT, host="offered", connection="Upgrade", upgrade="TLS/1.2") == (200, "v1")
+
+
 def test_a_name_becomes_a_service_with_its_first_instance(
     site: Site, registry: ssgovern.blocking.Registry, callees: list[HttpCallee]
 ) -> None:

@@ -3,6 +3,7 @@
 The outbound table has a host for each service that the program has called, one for the names that
 are no service, and one for all others: there, addresses, hosts with a port and tunnels pass, and a
 new name goes to the agent, whose redirect Envoy follows once it has the name's routes.
+A tunnel to port 80 of a service leads back to the listener, which routes the requests in it.
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.compiler import RETRIED_BODY_BYTES_MAX, TABLE
-from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, extension
+from ssgovern.capabilities.proxy.compiling.model import DISABLED, CompiledGuard, extension
 from ssgovern.capabilities.proxy.envoy.bootstrap import pipe_cluster
 from ssgovern.capabilities.proxy.reporting.settings import traced
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json, Resources, keyed
 
-_OUTSIDE, _LEARN, _PROGRAM = "ssg-outside", "ssg-learn", "ssg-program"
+_OUTSIDE, _LEARN, _PROGRAM, _ITSELF = "ssg-outside", "ssg-learn", "ssg-program", "ssg-itself"
 _ALL = {"prefix": "/"}
 _UNLIMITED = {
     "thresholds": [
@@ -45,6 +46,9 @@ _OUTSIDE_CLUSTER = {
     },
 }
 _PASS = {"cluster": _OUTSIDE, "timeout": "0s"}
+_CONNECT: Json = {"connect_matcher": {}}
+_TUNNEL = {"upgrade_configs": [{"upgrade_type": "CONNECT", "connect_config": {}}]}
+_BACK = {"cluster": _ITSELF, "timeout": "0s", **_TUNNEL}
 
 
 class InboundPort(NamedTuple):
@@ -66,11 +70,11 @@ def outbound_resources(
     """Return what carries the program's calls. `services` are compiled virtual hosts."""
     other = {name: [alias] for alias, name in aliases.items()}
     hosts = [
-        {**host, "domains": _domains([name, *other.get(name, ())])}
+        {**_with_tunnel(host), "domains": _domains([name, *other.get(name, ())])}
         for name, host in services.items()
     ]
     if outside:
-        passing = [{"match": _ALL, "route": _PASS}]
+        passing = [{"match": _CONNECT, "route": _BACK}, {"match": _ALL, "route": _PASS}]
         hosts.append({"name": _OUTSIDE, "domains": _domains(outside), "routes": passing})
     hosts.append({"name": _LEARN, "domains": ["*"], "routes": _other_routes(port)})
     table = {
@@ -84,7 +88,7 @@ def outbound_resources(
     )
     filters = [*filters, {"name": "ssg-resolve", "typed_config": resolving}]
     return keyed(
-        clusters=[_OUTSIDE_CLUSTER, pipe_cluster(_LEARN, learning_socket)],
+        clusters=[_OUTSIDE_CLUSTER, pipe_cluster(_LEARN, learning_socket), _local(_ITSELF, port)],
         listeners=[_listener("outbound", "127.0.0.1", port, filters, ["websocket", "CONNECT"])],
         routes=[table],
     )
@@ -96,12 +100,8 @@ def inbound_resources(at: InboundPort, filters: Sequence[Json], guard: CompiledG
         "upstreams.http.v3.HttpProtocolOptions",
         use_downstream_protocol_config={"http_protocol_options": {}, "http2_protocol_options": {}},
     )
-    member = {"endpoint": {"address": _address("127.0.0.1", at.program_port)}}
     program = {
-        "name": _PROGRAM,
-        "connect_timeout": "5s",
-        "circuit_breakers": _UNLIMITED,
-        "load_assignment": {"cluster_name": _PROGRAM, "endpoints": [{"lb_endpoints": [member]}]},
+        **_local(_PROGRAM, at.program_port),
         "typed_extension_protocol_options": {
             "envoy.extensions.upstreams.http.v3.HttpProtocolOptions": options
         },
@@ -115,6 +115,23 @@ def inbound_resources(at: InboundPort, filters: Sequence[Json], guard: CompiledG
     )
 
 
+def _local(name: str, port: int) -> Json:
+    member = {"endpoint": {"address": _address("127.0.0.1", port)}}
+    return {
+        "name": name,
+        "connect_timeout": "5s",
+        "circuit_breakers": _UNLIMITED,
+        "load_assignment": {"cluster_name": name, "endpoints": [{"lb_endpoints": [member]}]},
+    }
+
+
+def _with_tunnel(host: Json) -> Json:
+    """Return a service's host with a route for tunnels, which its limits do not count."""
+    unused = dict.fromkeys(host["typed_per_filter_config"], DISABLED)
+    tunnel = {"match": _CONNECT, "route": _BACK, "typed_per_filter_config": unused}
+    return {**host, "routes": [tunnel, *host["routes"]]}
+
+
 def _domains(names: Iterable[str]) -> list[str]:
     return [each for name in names for each in (name, f"{name}:80")]
 
@@ -126,14 +143,14 @@ def _other_routes(port: int) -> list[Json]:
 
     itself = rf"(?i)(127(\.\d+)+|localhost|0\.0\.0\.0|\[::1?\]):{port}"
     hint = "This is the proxy: name the service in the Host header, or use http_proxy.\n"
-    tunnel = {**_PASS, "upgrade_configs": [{"upgrade_type": "CONNECT", "connect_config": {}}]}
     again = {"redirect_response_codes": [307], "max_internal_redirects": 3}
     return [
         {
             "match": host_is(itself),
             "direct_response": {"status": 400, "body": {"inline_string": hint}},
         },
-        {"match": {"connect_matcher": {}}, "route": tunnel},
+        {"match": host_is(r"(?i)[\w-]*[a-z_-][\w-]*:80", **_CONNECT), "route": _BACK},
+        {"match": _CONNECT, "route": _PASS | _TUNNEL},
         {
             "match": host_is(r"(?i)[\w.-]*[a-z_-][\w.-]*(:80)?"),
             "route": {"cluster": _LEARN, "timeout": "0s", "internal_redirect_policy": again},
@@ -161,7 +178,12 @@ def _listener(
         # apart from the headers of tracing.
         stream_idle_timeout="0s",
         server_header_transformation="PASS_THROUGH",
-        http_protocol_options={"accept_http_10": True, "default_host_for_http_10": "localhost"},
+        http_protocol_options={
+            "accept_http_10": True,
+            "default_host_for_http_10": "localhost",
+            # Apache's HttpClient 5.4 offers this with every GET, and Envoy would answer 403.
+            "ignore_http_11_upgrade": [{"prefix": "TLS/"}],
+        },
     )
     chain = {"filters": [{"name": "http", "typed_config": manager}]}
     listener = {"name": name, "address": _address(host, port), "filter_chains": [chain]}

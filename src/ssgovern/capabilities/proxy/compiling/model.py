@@ -13,6 +13,11 @@ from ssgovern.capabilities.rules.language.proxies import ProxyKind
 Resource = dict[str, Any]
 _DURATION_S_MAX = 3650 * 86_400.0
 
+_FILTER_CONFIG = "type.googleapis.com/envoy.config.route.v3.FilterConfig"
+ENABLED: Resource = {"@type": _FILTER_CONFIG, "config": {}}
+DISABLED: Resource = {"@type": _FILTER_CONFIG, "disabled": True}
+"""Values of a `typed_per_filter_config` that turn a filter on or off."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProxyIdentity:

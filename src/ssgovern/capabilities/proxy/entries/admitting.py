@@ -14,6 +14,7 @@ from urllib.parse import quote
 
 from ssgovern.capabilities.proxy.compiling.conditions import header_option
 from ssgovern.capabilities.proxy.compiling.model import (
+    ENABLED,
     CompiledService,
     Resource,
     digest,
@@ -28,9 +29,6 @@ SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
 """The names of the filters."""
 _NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
-_FILTER_CONFIG = "type.googleapis.com/envoy.config.route.v3.FilterConfig"
-ENABLED: Resource = {"@type": _FILTER_CONFIG, "config": {}}
-DISABLED: Resource = {"@type": _FILTER_CONFIG, "disabled": True}
 
 
 class ClosedEntryError(ValueError):

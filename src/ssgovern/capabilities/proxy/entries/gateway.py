@@ -20,7 +20,12 @@ from typing import NamedTuple
 from ssgovern.capabilities.proxy.compiling.bounds import has_huge_expression
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
-from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, CompiledService, Resource
+from ssgovern.capabilities.proxy.compiling.model import (
+    DISABLED,
+    CompiledGuard,
+    CompiledService,
+    Resource,
+)
 from ssgovern.capabilities.proxy.entries import admitting
 from ssgovern.capabilities.proxy.entries.credentials import Credentials
 from ssgovern.capabilities.proxy.entries.listeners import (
@@ -264,7 +269,7 @@ def _to_https(match: Resource, tls_port: int | None) -> Iterator[Resource]:
                 "port_redirect": port,
                 "response_code": "PERMANENT_REDIRECT",
             },
-            "typed_per_filter_config": {admitting.SCRIPT: admitting.DISABLED},
+            "typed_per_filter_config": {admitting.SCRIPT: DISABLED},
         }
 
 
@@ -272,7 +277,7 @@ def _refusal(match: Resource, status: int, text: str) -> Resource:
     return {
         "match": match,
         "direct_response": {"status": status, "body": {"inline_string": f"{text}\n"}},
-        "typed_per_filter_config": {admitting.SCRIPT: admitting.DISABLED},
+        "typed_per_filter_config": {admitting.SCRIPT: DISABLED},
     }
 
 
