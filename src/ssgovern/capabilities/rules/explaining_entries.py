@@ -71,6 +71,10 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
         to = meaning.filled(redirect.to, meaning.captures_of(entry), path)
         return _answered(steps, "answer", f"the gateway redirects to {to}", entry.id)
     inner = meaning.forwarded_path(entry, path)
+    if entry.address:
+        return _answered(
+            steps, "forward", f"the gateway forwards to {entry.target}{inner}", entry.id
+        )
     steps.append(ExplainedStep("forward", f"to {entry.forward} as {inner}", entry.id))
     if entry.auth != meaning.OPEN[0] and (consumer := request.header("ssg-consumer")):
         headers["ssg-consumer"] = consumer

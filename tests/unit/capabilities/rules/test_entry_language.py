@@ -42,7 +42,7 @@ def test_entries_reach_a_gateway_as_they_were_written() -> None:
     [
         ("{match: {path: /a}}", "exactly one of"),
         ("{forward: a, answer: {body: x}}", "exactly one of"),
-        ("{forward: 'http://a:80'}", "a registered service"),
+        ("{forward: 'lb://a'}", "a URL such as"),
         ("{forward: a, auth: {}}", "the word keys"),
         ("{forward: a, auth: }", "the word keys"),
         ("{forward: a, auth: {oidc: {}}}", "unknown field"),

@@ -20,6 +20,7 @@ from ssgovern.capabilities.proxy.entries.gateway import GatewayOptions
 from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory, held_in_turn
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
+from ssgovern.capabilities.proxy.envoy.trust import write_trust
 from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.capabilities.rules.language.proxies import reported_by
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
@@ -69,6 +70,12 @@ def _networks(
 )
 @click.option("--tls-port", type=_PORT, help=f"Port for HTTPS.  [default: {_TLS_PORT}]")
 @click.option(
+    "--upstream-ca",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="CAs to trust beside the system's, when forwarding by HTTPS.",
+)
+@click.option(
     "--trusted-proxies",
     multiple=True,
     callback=_networks,
@@ -115,6 +122,7 @@ async def gateway(
     host: str,
     certificates: Path | None,
     tls_port: int | None,
+    upstream_ca: Path | None,
     trusted_proxies: tuple[str, ...],
     access_log: str | None,
     service: str,
@@ -146,6 +154,11 @@ async def gateway(
     report = ConnectionReport("the gateway keeps serving what it knows", announce)
     features = reported_by("gateway", serves=service)
 
+    hosts = HostNames(announce)
+
+    def recompose() -> None:
+        steering.recompose()
+
     async def serve() -> None:
         await agent.wait_serving()
         shown = f"[{host}]" if ":" in host else host
@@ -157,19 +170,23 @@ async def gateway(
 
     with StopSignals() as stop, OperatorSignals(announce) as signals:
         async with held_in_turn(home, announce) as directory:
-            credentials = _credentials(certificates, lambda: steering.recompose(), directory)
+            credentials = _credentials(certificates, recompose, directory)
             supervisor = EnvoySupervisor(
                 binary, directory, service, announce, concurrency=concurrency
             )
             name = "ss-govern gateway"
             registry = agent_client(target, directory, name, zone, report.on_state_change)
-            context = AgentContext(registry, key, labels, features, HostNames(announce), announce)
+            context = AgentContext(registry, key, labels, features, hosts, announce)
+            trust = write_trust(directory, upstream_ca)
+            layout = GatewayLayout(options, credentials, hosts, recompose)
             async with registry, Agent(context, directory) as agent:
                 with report.while_needed():
                     await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
-                    proxy = ProxyIdentity(kind="gateway", service=service, labels=labels)
+                    proxy = ProxyIdentity(
+                        kind="gateway", service=service, labels=labels, trust=trust
+                    )
                     place = ServedPlace(port=min(ports.values()))
-                    steering = await agent.steer(proxy, GatewayLayout(options, credentials), place)
+                    steering = await agent.steer(proxy, layout, place)
                     agent.spawn(credentials.run())
                     agent.spawn(signals.reopen_logs(supervisor))
                     await first(serve(), agent.wait_failed(), stop.requested.wait())

@@ -36,6 +36,8 @@ _UNLIMITED = 1 << 30
 _HEAVIEST = 10_000
 """Envoy's weights are whole numbers, whose sum must fit 32 bits."""
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+_SOCKET_MATCH = "envoy.transport_socket_match"
+_HOST_NAME = re.compile(r"[A-Za-z0-9_.-]{1,253}")
 
 
 class Selector(NamedTuple):
@@ -71,6 +73,7 @@ class ServiceClusters:
         self._upstreams = [
             Upstream(each, 0.0) for each in instances if parse_address(without_brackets(each.host))
         ]
+        self._server_names = sorted({self._server_name(e.instance) for e in self._upstreams} - {""})
         self._map = LaneMap(service, self._upstreams, lanes)
         strict = {each.name for each in lanes if each.otherwise == "fail"}
         self.lanes = sorted(strict | {name for name, found in self._map.members.items() if found})
@@ -86,7 +89,9 @@ class ServiceClusters:
         balance = call.balance or model.BalancePolicy()
         settings = self._grpc_settings if self._proxy.kind == "grpc" else self._envoy_settings
         fields = settings(call, balance, breaker)
-        identity = digest(selector, balance.near, call.connections, fields)
+        # A new name makes a new cluster, so no request reaches an instance before its TLS settings.
+        secured = [self._server_names] * bool(self._server_names)
+        identity = digest(selector, balance.near, call.connections, fields, *secured)
         name = f"{statistics_name(self._service)}_{identity}"
         if name in self.clusters:
             return name
@@ -97,6 +102,10 @@ class ServiceClusters:
         if self._proxy.kind != "grpc":
             speakers = members or [each.instance for each in self._upstreams]
             fields["typed_extension_protocol_options"] = _protocol(speakers, call)
+            if secured:
+                fields["transport_socket_matches"] = [
+                    _tls(each, self._proxy.trust, speakers) for each in self._server_names
+                ]
         self.clusters[name] = {
             "name": name,
             "type": "EDS",
@@ -108,6 +117,15 @@ class ServiceClusters:
         version = versions.pop() if len(versions) == 1 else ""
         self.series[name] = Series(self._service, "", selector.lane, version)
         return name
+
+    def _server_name(self, instance: Instance) -> str:
+        """Return the name that an instance's certificate must have, or "" if it speaks no TLS."""
+        labels = instance.metadata
+        if not (self._proxy.trust and labels.get("secure", "").lower() == "true"):
+            return ""
+        # One name that is no host would make Envoy reject every cluster.
+        named = (labels.get(each, "") for each in ("server-name", "host"))
+        return next(filter(_HOST_NAME.fullmatch, named), without_brackets(instance.host))
 
     @staticmethod
     def _envoy_settings(
@@ -166,12 +184,11 @@ class ServiceClusters:
             weight = max(1, round(each.weight / heaviest * _HEAVIEST))
             address = {"address": without_brackets(each.host), "port_value": each.port}
             priority = int(bool(zone) and each.zone != zone)
-            groups.setdefault((priority, weight * by_weight), []).append(
-                {
-                    "endpoint": {"address": {"socket_address": address}},
-                    "load_balancing_weight": weight,
-                }
-            )
+            member: Resource = {"endpoint": {"address": {"socket_address": address}}}
+            member |= {"load_balancing_weight": weight}
+            if name := self._server_name(each):
+                member["metadata"] = {"filter_metadata": {_SOCKET_MATCH: {"name": name}}}
+            groups.setdefault((priority, weight * by_weight), []).append(member)
         return [
             {
                 "locality": {"sub_zone": f"{priority}-{weight}"},
@@ -183,8 +200,35 @@ class ServiceClusters:
         ]
 
 
+def _is_grpc(instances: list[Instance]) -> bool:
+    return {each.metadata.get("protocol", "").lower() for each in instances} == {"grpc"}
+
+
+def _tls(name: str, trust: str, instances: list[Instance]) -> Resource:
+    """Return the settings for the instances whose certificate must be for a name or an address."""
+    address = parse_address(name)
+    subject = {
+        "san_type": "IP_ADDRESS" if address else "DNS",
+        "matcher": {"exact": str(address or name)},
+    }
+    context = extension(
+        "transport_sockets.tls.v3.UpstreamTlsContext",
+        sni="" if address else name,
+        common_tls_context={
+            "tls_params": {"tls_maximum_protocol_version": "TLSv1_3"},
+            "alpn_protocols": ["h2" if _is_grpc(instances) else "http/1.1"],
+            "validation_context": {
+                "trusted_ca": {"filename": trust},
+                "match_typed_subject_alt_names": [subject],
+            },
+        },
+    )
+    socket = {"name": "tls", "typed_config": context}
+    return {"name": statistics_name(name), "match": {"name": name}, "transport_socket": socket}
+
+
 def _protocol(instances: list[Instance], call: model.CallRule) -> Resource:
-    is_grpc = {each.metadata.get("protocol", "").lower() for each in instances} == {"grpc"}
+    is_grpc = _is_grpc(instances)
     idle_s = (call.connections or model.ConnectionPolicy()).idle_s
     options = extension(
         _HTTP_OPTIONS.removeprefix("envoy.extensions."),

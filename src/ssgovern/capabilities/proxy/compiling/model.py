@@ -29,6 +29,8 @@ class ProxyIdentity:
     """For `caller-labels`. The label `zone` also decides which instances are near."""
     has_inbound: bool = False
     """Whether a sidecar also receives its program's requests, and draws their lanes there."""
+    trust: str = ""
+    """The file of CAs for instances with `secure=true`. Without it, all are called in clear."""
 
 
 class Series(NamedTuple):

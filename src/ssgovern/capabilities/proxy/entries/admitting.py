@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from functools import cache
 from importlib.resources import files
 from ipaddress import ip_network
@@ -167,7 +168,9 @@ def script_metadata(
 ) -> Resource:
     """Return the route's metadata, from which `entry.lua` reads the entry."""
     auth, edits = entry.auth, entry.request_headers
-    for service in (entry.forward, auth.ask.service if auth.ask else ""):
+    if entry.address and entry.target not in callees:
+        raise ClosedEntryError(f"{entry.address.host} has no address")
+    for service in (entry.target, auth.ask.service if auth.ask else ""):
         if service and service not in callees:
             raise ClosedEntryError(f"the instances and rules of {service} are not known yet")
     told: Resource = {"name": header_value_of(entry.id), "is_behind_proxies": is_behind_proxies}
@@ -189,6 +192,9 @@ def script_metadata(
         reserved += dict(auth.jwt.claims)
     if reserved:
         told["reserved"] = {name.replace("_", "-"): name for name in reserved}
+    if address := entry.address:
+        told["base"] = address.base
+        edits = replace(edits, set=(("host", address.authority), *edits.set))
     if edits != model.HeaderEdits():
         told["set"] = {":authority" if n == "host" else n: value for n, value in edits.set}
         told["remove"] = list(edits.remove)
@@ -204,9 +210,9 @@ def _action(entry: model.EntryRule) -> Resource:
         origin, path = re.findall("^(https?://[^/]*)?(.*)", redirect.to)[0]
         return {"status": str(redirect.status), "origin": origin, **_template(entry, path or "/")}
     if entry.rewrite:
-        return {"to": domain_of(entry.forward), **_template(entry, entry.rewrite)}
+        return {"to": domain_of(entry.target), **_template(entry, entry.rewrite)}
     stripped = {"strip": entry.strip, "start": f"^{_as_pattern(entry.strip)}/"}
-    return {"to": domain_of(entry.forward), **(stripped if entry.strip else {})}
+    return {"to": domain_of(entry.target), **(stripped if entry.strip else {})}
 
 
 def _as_pattern(text: str) -> str:

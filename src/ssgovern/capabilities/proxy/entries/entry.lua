@@ -183,6 +183,7 @@ local function rewritten(headers, entry)
     headers:replace("x-forwarded-prefix", entry.strip)
     return #path > #entry.strip and path:sub(#entry.strip + 1) or "/", query
   end
+  if not entry.pieces then return path, query end
   local parts, pieces = {path:match(entry.pattern)}, {}
   for i, piece in ipairs(entry.pieces) do pieces[i] = type(piece) == "number" and assert(parts[piece]) or piece end
   path = table.concat(pieces):gsub("//+", "/")
@@ -206,13 +207,13 @@ function envoy_on_request(request)
   if entry.answer then return request:respond(entry.answer, entry.body) end
 
   headers = request:headers()
-  if entry.strip or entry.pieces then
+  if entry.strip or entry.pieces or entry.base then
     local path, query = rewritten(headers, entry)
     if not path then return refuse(request, "400", "The path is ambiguous.") end
     if entry.status then
       return request:respond({[":status"] = entry.status, location = entry.origin .. path .. query})
     end
-    headers:replace(":path", path .. query)
+    headers:replace(":path", (entry.base or "") .. path .. query)
   end
   if entry.set then
     for _, name in ipairs(entry.remove) do headers:remove(name) end

@@ -91,7 +91,7 @@ def compile_gateway(
         for entry, rival in meaning.odd_path_entries(entries)
         if rival
     )
-    forwarded = sorted({each.forward for each in rules.entries} & callees.keys())
+    forwarded = sorted({each.target for each in rules.entries} & callees.keys())
     table = {
         **TABLE,
         **guard.table,
@@ -240,9 +240,9 @@ def _routes(
     is_behind = bool(options.trusted_proxies)
     metadata = admitting.script_metadata(entry, callees, is_behind_proxies=is_behind)
     settings = admitting.filter_settings(entry, credentials)
-    if entry.forward:
+    if entry.target:
         # Envoy decides by a request's first route which filters it passes.
-        settings |= callees[entry.forward].host.get("typed_per_filter_config", {})
+        settings |= callees[entry.target].host.get("typed_per_filter_config", {})
     if entry.cors and (entry.match.method or entry.match.headers or entry.match.cookies):
         # A preflight has neither the method nor the headers of the request that it announces.
         announced = ("access-control-request-method", entry.match.method or ("*",))

@@ -31,11 +31,11 @@ def exposures(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
     for guard in filter(meaning.is_barrier, entries):
         for example in filter(may_fit[id(guard)], _examples(guard)):
             inner = meaning.forwarded_path(guard, example)
-            guarded.setdefault(guard.forward, []).append((guard, example, inner))
+            guarded.setdefault(guard.target, []).append((guard, example, inner))
     steps = 0
-    for opened in (each for each in entries if each.forward and not meaning.is_barrier(each)):
+    for opened in (each for each in entries if each.target and not meaning.is_barrier(each)):
         warnings: dict[str, str] = {}
-        for guard, example, inner in guarded.get(opened.forward, ()):
+        for guard, example, inner in guarded.get(opened.target, ()):
             if (steps := steps + 1) > _STEPS_MAX:
                 yield opened, f"{opened.id} and later entries were not compared: there are too many"
                 return
@@ -51,7 +51,7 @@ def exposures(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
                     warnings.setdefault(
                         guard.id,
                         f"{opened.id} is open, and passes {url} to "
-                        f"{opened.forward} as {inner}, which {guard.id} guards: narrow its path, "
+                        f"{opened.target} as {inner}, which {guard.id} guards: narrow its path, "
                         "or guard it too",
                     )
         yield from ((opened, each) for each in warnings.values())
@@ -66,9 +66,10 @@ def _examples(entry: EntryRule) -> Iterator[str]:
 
 def _sources(entry: EntryRule, inner: str) -> list[str]:
     """Return the outside paths that an entry turns into `inner`."""
-    found = [inner, entry.strip + inner]
+    rest = inner.removeprefix(entry.address.base) if entry.address else inner
+    found = [rest, entry.strip + rest]
     if entry.rewrite and (source := captured_path(meaning.encoded(entry.match))):
-        found.append(meaning.filled(source, WILDCARD.split(entry.rewrite), inner) or inner)
+        found.append(meaning.filled(source, WILDCARD.split(entry.rewrite), rest) or rest)
     return [each for each in dict.fromkeys(found) if meaning.forwarded_path(entry, each) == inner]
 
 

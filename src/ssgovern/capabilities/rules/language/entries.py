@@ -191,6 +191,10 @@ def filled(template: str, source: list[str], path: str) -> str | None:
 
 def forwarded_path(entry: EntryRule, path: str) -> str:
     """Return the path that the service receives for a request that fits the entry."""
+    return (entry.address.base if entry.address else "") + _changed_path(entry, path)
+
+
+def _changed_path(entry: EntryRule, path: str) -> str:
     if entry.rewrite:
         return filled(entry.rewrite, captures_of(entry), path) or path
     if entry.strip and re.match(f"{_expression_of([entry.strip])}(/|$)", path):

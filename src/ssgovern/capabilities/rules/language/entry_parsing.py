@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import WILDCARD
+from ssgovern.capabilities.rules.language.matching import WILDCARD, parse_address
 from ssgovern.capabilities.rules.language.values import (
     Fields,
     Read,
@@ -161,6 +161,23 @@ _REDIRECT: Fields = {
 }
 
 
+def _address(value: object) -> model.ForwardAddress:
+    host = rf"{_LABEL}(\.{_LABEL})*|\[[0-9a-f:]+\]"
+    url = rf"(?ai:(?P<scheme>https?)://(?P<host>{host}))(:(?P<port>[0-9]{{1,5}}))?"
+    # The error does not quote the value, which may hold a password or a key.
+    fault = RuleSyntaxError("expected a URL such as https://example.com/v1, with no user or query")
+    if (found := re.fullmatch(rf"{url}(?P<base>{_SEGMENTS})?/?", text(value))) is None:
+        raise fault
+    is_secure, name = found["scheme"].lower() == "https", found["host"].lower().strip("[]")
+    port, base = int(found["port"] or (443 if is_secure else 80)), found["base"] or ""
+    is_numeric = found["host"][0] == "[" or name.replace(".", "").isdigit()
+    if not 0 < port < 65536 or len(name) > 253 or (is_numeric and not parse_address(name)):
+        raise fault
+    if {".", ".."} & {*base.split("/")}:
+        raise RuleSyntaxError("a path has no segment '.' or '..'")
+    return model.ForwardAddress(is_secure=is_secure, host=name, port=port, base=base)
+
+
 def _short(read: Read[Any], field: str) -> Read[Any]:
     """Return a reader that accepts, in place of a mapping, the value of its main field."""
     return lambda value: read(value if isinstance(value, dict) else {field: value})
@@ -169,7 +186,8 @@ def _short(read: Read[Any], field: str) -> Read[Any]:
 def _entry(**given: Any) -> model.EntryRule:
     if len(actions := [each for each in ("forward", "answer", "redirect") if each in given]) != 1:
         raise RuleSyntaxError("an entry needs exactly one of 'forward', 'answer' and 'redirect'")
-    rule = model.EntryRule(**given.pop("headers", {}), **given)
+    fields = {"address" if isinstance(v, model.ForwardAddress) else n: v for n, v in given.items()}
+    rule = model.EntryRule(**fields.pop("headers", {}), **fields)
     if rule.strip and rule.rewrite:
         raise RuleSyntaxError("'strip' and 'rewrite' exclude each other: remove one")
     for name in ("strip", "rewrite"):
@@ -256,7 +274,7 @@ def entry_reader(
     strip = shaped(_SEGMENTS, "the start of a path, such as /api", lambda p: p.removesuffix("/"))
     fields: Fields = {
         **common,
-        "forward": ("forward", one_service),
+        "forward": ("forward", lambda to: _address(to) if "://" in str(to) else one_service(to)),
         "answer": ("answer", answer),
         "redirect": ("redirect", _short(record(model.Redirection, _REDIRECT, "to"), "to")),
         "strip": ("strip", strip),

@@ -425,15 +425,39 @@ class Redirection:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ForwardAddress:
+    """A server that an entry reaches by its URL, not through the registry."""
+
+    is_secure: bool
+    host: str
+    """An IPv6 address has no brackets."""
+    port: int
+    base: str = ""
+    """Is put before each path. It does not end with a slash."""
+
+    @property
+    def authority(self) -> str:
+        """The value of `Host`."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return host if self.port == (443 if self.is_secure else 80) else f"{host}:{self.port}"
+
+    @property
+    def origin(self) -> str:
+        """The URL without its path."""
+        return f"{'https' if self.is_secure else 'http'}://{self.authority}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class EntryRule(Rule):
     """Exposes something at a gateway.
 
-    Exactly one of `forward`, `answer`, `redirect` and `fault` is set.
+    Exactly one of `forward`, `address`, `answer`, `redirect` and `fault` is set.
     """
 
     hosts: tuple[str, ...] = ()
     """Those of its document, in lower case, such as `*.example.com`. Empty for every host."""
     forward: str = ""
+    address: ForwardAddress | None = None
     answer: CannedAnswer | None = None
     redirect: Redirection | None = None
     fault: str = ""
@@ -450,6 +474,11 @@ class EntryRule(Rule):
     compress: bool = False
     odd_paths: bool = False
     """Whether a path may have `%2F` or `;` after one of the match's prefixes."""
+
+    @property
+    def target(self) -> str:
+        """The service or the origin that requests are forwarded to, or ""."""
+        return self.address.origin if self.address else self.forward
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

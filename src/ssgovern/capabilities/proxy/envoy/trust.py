@@ -1,0 +1,44 @@
+"""The file of CAs with which Envoy verifies the servers that it forwards to."""
+
+from __future__ import annotations
+
+import hashlib
+import ssl
+from pathlib import Path
+
+import httpx
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
+from ssgovern.errors import ConfigError
+
+
+def write_trust(directory: AgentDirectory, own: Path | None) -> str:
+    """Write the system's CAs and those in the file `own`, and return the path.
+
+    Raises ConfigError.
+    """
+    context = ssl.create_default_context()
+    if not context.get_ca_certs():
+        # Python on macOS, or in a bare image, finds none of the system's.
+        context = httpx.create_ssl_context(trust_env=False)
+    trusted = context.get_ca_certs(binary_form=True)
+    text = "".join(map(ssl.DER_cert_to_PEM_cert, sorted(trusted))) + (_read(own) if own else "")
+    # Envoy reads the file again only if its name changes.
+    path = directory.path / f"trust-{hashlib.sha256(text.encode()).hexdigest()[:8]}.pem"
+    if not path.exists():
+        (new := path.with_suffix(".new")).write_text(text, "ascii")
+        new.replace(path)
+    return str(path)
+
+
+def _read(path: Path) -> str:
+    """Return only the certificates of a file, which may hold a private key too."""
+    try:
+        found = x509.load_pem_x509_certificates(path.read_bytes())
+    except OSError as error:
+        raise ConfigError(f"--upstream-ca {path}: {error.strerror}") from None
+    except ValueError:
+        raise ConfigError(f"--upstream-ca {path} holds no certificate in PEM") from None
+    return "".join(each.public_bytes(Encoding.PEM).decode() for each in found)

@@ -1,0 +1,115 @@
+"""A real gateway forwards to URLs, and to instances that speak TLS."""
+
+from __future__ import annotations
+
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+from certificates import ca, node_certificate
+from entry_gateway import HEAD, documents_of
+from processes import free_port
+from proxies import get, running_site
+
+import ssgovern.blocking
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.node.tls.certificates import write_pem
+
+
+class _Echo(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        body = f"{getattr(self.connection, 'sni', '-')} {self.headers['host']} {self.path}".encode()
+        self.wfile.write(b"HTTP/1.0 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
+
+
+@contextmanager
+def echoing(folder: Path, *hosts: str, authority: str = "test CA") -> Iterator[int]:
+    """Answer with the SNI, the host and the path; by TLS if there are `hosts` to certify."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), _Echo) as server:
+        if hosts:
+            files = folder / f"{server.server_port}.pem", folder / f"{server.server_port}.key"
+            write_pem(node_certificate(authority, hosts), *files)
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(*files)
+            context.sni_callback = lambda connection, name, _: setattr(connection, "sni", name)
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
+        try:
+            yield server.server_port
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
+    """That holds for a URL and for an instance, by name and by address."""
+    with running_site() as site, ExitStack() as stack:
+        good, other, plain = (
+            stack.enter_context(echoing(site.path, *hosts))
+            for hosts in (("localhost", "127.0.0.1"), ("*.shop.test",), ())
+        )
+        foreign = stack.enter_context(echoing(site.path, "localhost", authority="foreign"))
+        registry = stack.enter_context(ssgovern.blocking.connect(site.node.address))
+        secure, named = {"secure": "true"}, {"secure": "true", "server-name": "a.shop.test"}
+        for service, host, at, metadata in (
+            ("by-host", "localhost", good, secure),
+            ("mixed", "127.0.0.1", other, named),
+            ("mixed", "127.0.0.1", plain, {}),
+            ("misnamed", "127.0.0.1", other, secure | {"server-name": "no name"}),
+        ):
+            registry.register(service, host=host, port=at, metadata=metadata)
+        ways = {
+            f"https://localhost:{good}/v1/": {f"localhost localhost:{good} /v1/a?b=c"},
+            f"https://127.0.0.1:{good}": {f"None 127.0.0.1:{good} /a?b=c"},
+            f"http://localhost:{plain}": {f"- localhost:{plain} /a?b=c"},
+            "by-host": {"localhost shop /a?b=c"},
+            "mixed": {"a.shop.test shop /a?b=c", "- shop /a?b=c"},
+            f"https://localhost:{other}": {503},
+            f"https://localhost:{foreign}": {503},
+            "misnamed": {503},
+        }
+        rules = [
+            f"- {{match: {{path: /{n}/*}}, strip: /{n}, forward: '{to}'}}"
+            for n, to in enumerate(ways)
+        ]
+        own_host = "headers: {request: {set: {host: h}}}"
+        rules.append(f"- {{forward: 'http://127.0.0.1:{plain}/b', {own_host}}}")
+        (authority := site.path / "ca.pem").write_bytes(ca().cert)
+        options = ("--port", port := free_port(), "--concurrency", 1, "--upstream-ca", authority)
+        gateway = site.start("gateway", *options).says("serves")
+        site.apply(HEAD + "\n".join(rules))
+        for number, (to, wanted) in enumerate(ways.items()):
+            answers = {get(port, f"/{number}/a?b=c", host="shop") for _ in range(4)}
+            found = {text if status == 200 else status for status, text in answers}
+            assert found == wanted, f"{to} {answers} {gateway.said()}"
+        assert get(port, "/x/../../a") == (200, "- h /b/a")
+        explained = site.run("rules explain --from gateway --path /0/a")
+        assert f"forwards to https://localhost:{good}/v1/a" in explained
+        authority.write_text("no certificate")
+        refusal = site.run(f"gateway --port {free_port()} --upstream-ca {authority}", code=2)
+        assert "holds no certificate" in refusal
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "u:secret@a.test",
+        "a.test?key=secret",
+        "a.test:0",
+        "[:::]",
+        "1.2.3",
+        "a.test/../b",
+        "a/*",
+        "",
+    ],
+)
+def test_a_url_that_would_not_work_is_refused_without_being_quoted(rest: str) -> None:
+    """It may hold a secret."""
+    with pytest.raises(InvalidArgumentError, match="forward") as refusal:
+        documents_of(f"{HEAD}- {{forward: 'https://{rest}'}}")
+    assert "secret" not in str(refusal.value)
