@@ -179,6 +179,12 @@ def needed(text: str, stored: str = "", rival: str = "") -> list[str]:
     return [f"{each.rights[0][0]} {each.rights[0][1].service}" for each in found]
 
 
+def test_an_entry_for_a_url_needs_a_right_that_no_team_has() -> None:
+    """A team's prefix must not cover it, whatever the host is called."""
+    entry = "{kind: entry, service: gateway, rules: [{forward: 'https://shop-a.test'}]}"
+    assert needed(entry) == ["config-publish @ssg-all/ssg-rules.entry.yaml"]
+
+
 def test_a_lane_needs_its_entrances_and_all_services_for_other_members() -> None:
     """Members without the label `lane` leave the baseline of every service."""
     lane = "{kind: lane, name: a, enter: [{at: %s}], members: %s}"

@@ -60,6 +60,10 @@ def demands_of(
                 # It would take them from hosts that are added later, too.
                 why = f"{rule.id} admits odd paths at every host (give it `hosts` or a path)"
                 yield Demand(why, ((_PUBLISH, item._replace(service="@ssg-all/*")),))
+            if rule.address:
+                # An address may be that of any service, or of anything else in the network.
+                every = item._replace(service=DocumentName(EVERY_SERVICE, "entry").item)
+                yield Demand(f"{rule.id} forwards to {rule.target}", ((_PUBLISH, every),))
             if ask := rule.auth.ask:
                 yield Demand(f"{rule.id} asks {ask.service}", to_read(ask.service))
         elif isinstance(rule, LaneRule):
