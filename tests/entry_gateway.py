@@ -130,6 +130,10 @@ class Gateway:
             said = {"ssg-consumer": "ann", "x-user": request.headers["x-forwarded-uri"]}
             status = int(request.headers.get("x-verdict", "401"))
             return web.Response(status=status, text="no", headers={**said, "location": "/login"})
+        if "x-location" in request.headers:
+            cookies = [("set-cookie", each) for each in request.headers["x-cookies"].split("|")]
+            moved = [("location", request.headers["x-location"]), *cookies]
+            return web.Response(status=302, headers=moved)
         if request.path == "/socket":
             socket = web.WebSocketResponse()
             await socket.prepare(request)

@@ -21,6 +21,8 @@ from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
 from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
+from ssgovern.capabilities.rules.explaining import request_from
+from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.language.entries import forwarded_path
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
@@ -155,6 +157,77 @@ def test_headers_answers_and_redirects(gateway: Gateway) -> None:
     ):
         reply = gateway.call(path, {"host": host, "x-forwarded-proto": "https"})
         assert (reply.status, reply.headers["location"]) == (status, location)
+
+
+def test_redirects_and_cookies_get_the_client_s_prefix_back(gateway: Gateway) -> None:
+    """Only with `rewrite-back`, never twice, and never for another site."""
+    gateway.load(f"""{HEAD}
+- {{match: {{path: /app/*}}, forward: orders, strip: /app, rewrite-back: true}}
+- {{match: {{path: /old/*}}, forward: orders, strip: /old}}
+- {{match: {{path: /*}}, forward: orders, rewrite: /v1/*, rewrite-back: true,
+  headers: {{request: {{set: {{host: inner}}}}}}}}
+""")
+
+    def answer(path: str, location: str = "/", cookies: str = "a=b") -> http.client.HTTPMessage:
+        sent = {"host": "shop", "x-location": location, "x-cookies": cookies}
+        return gateway.call(path, sent).headers
+
+    for path, location, wanted in (
+        ("/app/a", "/login/?next=/a#b", "/app/login/?next=/a#b"),
+        ("/app/a", "http://shop/login", "http://shop/app/login"),
+        ("/app/a", "https://shop?a", "https://shop/app/?a"),
+        ("/app/a", "/apple", "/app/apple"),
+        *(("/app/a", e, e) for e in ("/app/b", "b", "?b", "//b.test/a", "https://b.test/a")),
+        ("/old/a", "/login", "/login"),
+        ("/a", "https://inner/v1/b", "/b"),
+        ("/a", "/v1//b.test", "/b.test"),
+        *(("/a", e, e) for e in ("/v10", "https://inner/v2")),
+    ):
+        assert answer(path, location)["location"] == wanted, location
+    cookies = "a=1; Path=/|b=2; path=/x; Secure|c=Path=/|__Host-d=4; Path=/|e=5; Path=/app"
+    wanted = "a=1; Path=/app|b=2; path=/app/x; Secure|c=Path=/|__Host-d=4; Path=/|e=5; Path=/app"
+    assert answer("/app/a", cookies=cookies).get_all("set-cookie") == wanted.split("|")
+    found = answer("/a", cookies="a=1; Path=/v1/x|b=2; Path=/").get_all("set-cookie")
+    assert found == ["a=1; Path=/x", "b=2; Path=/"]
+    with pytest.raises(InvalidArgumentError, match="only of the form"):
+        documents_of(f"{HEAD}- {{forward: a, rewrite: /fixed, rewrite-back: true}}")
+
+
+def test_queries_added_headers_and_other_origins(gateway: Gateway) -> None:
+    """A client can neither override the entry's parameters nor add one through the path."""
+    text = f"""{HEAD}
+- {{match: {{path: "/u/{{id}}"}}, forward: orders, rewrite: "/查?id={{id}}&v=1"}}
+- match: {{path: /订/*}}
+  forward: orders
+  strip: /订
+  headers: {{request: {{add: {{x-a: b}}}}, response: {{add: {{x-powered-by: us}}}}}}
+- {{match: {{path: /q/*}}, redirect: "https://a.test/find?q=*#top"}}
+- {{match: {{path: /bare}}, redirect: {{to: /new, keep-query: false}}}}
+- {{match: {{path: /tls}}, redirect: {{scheme: https}}}}
+- {{match: {{path: /port}}, redirect: {{port: 81, to: /new}}}}
+"""
+    gateway.load(text)
+    rules = rules_for("gateway", documents_of(text), 0)
+
+    def explained(path: str) -> str:
+        found = explain_entry(rules, "gateway", "shop", request_from(path=path))
+        return found.explanation.steps[-1].outcome
+
+    inner = "/%E6%9F%A5?id=7%26v%3D2%20&v=1"
+    assert gateway.call("/u/7&v=2%20?%76=3&a=b&id").seen["path"] == f"{inner}&a=b"
+    assert explained("/u/7&v=2%20").endswith(inner)
+    reply = gateway.call("/%E8%AE%A2/a", {"x-a": "a"})
+    assert (reply.seen["path"], reply.seen["x-a"]) == ("/a", "a,b")
+    assert reply.headers.get_all("x-powered-by") == ["test", "us"]
+    for path, location in (
+        ("/q/a/b?q=1&c=2", "https://a.test/find?q=a/b&c=2#top"),
+        ("/bare?a=b", "/new"),
+        ("/tls?a=b", "https://shop/tls?a=b"),
+        ("/port", "http://shop:81/new"),
+    ):
+        assert gateway.call(path, {"host": "shop:8080"}).headers["location"] == location
+    assert explained("/q/a").endswith("https://a.test/find?q=a#top")
+    assert explained("/tls").endswith("https://shop/tls")
 
 
 def test_outside_requests_cannot_claim_a_caller_a_consumer_or_a_lane(gateway: Gateway) -> None:

@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
-from urllib.parse import quote, unquote
+from urllib.parse import parse_qsl, quote, unquote
 
 from ssgovern.capabilities.rules.explaining import ExplainedStep, Explanation, explain, limit_steps
 from ssgovern.capabilities.rules.language import entries as meaning
 from ssgovern.capabilities.rules.language.matching import compile_match
-from ssgovern.capabilities.rules.language.model import EntryRule, Match, RuleSet
+from ssgovern.capabilities.rules.language.model import EntryRule, Match, Redirection, RuleSet
 from ssgovern.capabilities.rules.language.proxies import gaps_of
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model.instance import Instance
@@ -68,20 +68,26 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     if entry.answer:
         return _answered(steps, "answer", f"the gateway answers {entry.answer.status}", entry.id)
     if redirect := entry.redirect:
-        to = meaning.filled(redirect.to, meaning.captures_of(entry), path)
+        to = _location(entry, redirect, host, path)
         return _answered(steps, "answer", f"the gateway redirects to {to}", entry.id)
-    inner = meaning.forwarded_path(entry, path)
+    inner, query = (
+        meaning.forwarded_path(entry, path),
+        meaning.filled_query(entry.rewrite_query, entry, path),
+    )
+    shown = inner + f"?{query}" * bool(query)
     if entry.address:
-        return _answered(
-            steps, "forward", f"the gateway forwards to {entry.target}{inner}", entry.id
-        )
-    steps.append(ExplainedStep("forward", f"to {entry.forward} as {inner}", entry.id))
+        result = f"the gateway forwards to {entry.target}{shown}"
+        return _answered(steps, "forward", result, entry.id)
+    steps.append(ExplainedStep("forward", f"to {entry.forward} as {shown}", entry.id))
+    parameters = {**request.parameters, **dict(reversed(parse_qsl(query, keep_blank_values=True)))}
     if entry.auth != meaning.OPEN[0] and (consumer := request.header("ssg-consumer")):
         headers["ssg-consumer"] = consumer
     headers["ssg-entry"] = meaning.header_value_of(entry.id)
     edits = entry.request_headers
     headers = {n: v for n, v in headers.items() if n not in edits.remove} | dict(edits.set)
+    headers |= {n: f"{headers[n]},{v}" if n in headers else v for n, v in edits.add}
     seen = replace(outside, path=unquote(inner), caller="", headers={"host": host} | headers)
+    seen.parameters = parameters
     if own := [e for e in rules.limits if e.at == "callee" and compile_match(e.match)(seen)]:
         steps += limit_steps("limit", gateway, own)
     return Entrance(Explanation(tuple(steps), ""), entry.forward, replace(seen, caller=gateway))
@@ -110,6 +116,16 @@ def explain_forwarding(
         for gap in (found if name in named else ())
     ]
     return Explanation((*entrance.explanation.steps, *steps, *notes), result)
+
+
+def _location(entry: EntryRule, redirect: Redirection, host: str, path: str) -> str:
+    """Return where a redirect leads, without the request's own query."""
+    to = meaning.filled(redirect.to, meaning.captures_of(entry), path) or path
+    if redirect.scheme or redirect.port:
+        port = f":{redirect.port}" * bool(redirect.port)
+        to = f"{redirect.scheme}{':' * bool(redirect.scheme)}//{host}{port}{to}"
+    parts = {"?": meaning.filled_query(redirect.query, entry, path), "#": redirect.fragment}
+    return to + "".join(mark + each for mark, each in parts.items() if each)
 
 
 def _normal(path: str) -> str:

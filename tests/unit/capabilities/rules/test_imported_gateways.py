@@ -131,7 +131,7 @@ spring.cloud.gateway:
     assert imported.way("/a?v", "x.b.test", **sent) == "s/a"
     assert imported.way("/a", "x.b.test", **sent) == imported.way("/a?v", **sent) == "web/a"
     [entry] = [e for e in rules_for("gateway", imported.documents, 0).entries if e.hosts]
-    assert (entry.request_headers.set, entry.cors.credentials) == ((("x-from", "edge"),), True)
+    assert (entry.request_headers.add, entry.cors.credentials) == ((("x-from", "edge"),), True)
     callee = rules_for("s", imported.documents, 0)
     [call], [limit] = callee.calls, callee.limits
     assert (call.match.caller, call.attempt_timeout_s, call.retry.attempts) == (("gateway",), 5, 3)

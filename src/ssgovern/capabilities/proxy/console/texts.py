@@ -76,5 +76,6 @@ TEXTS = {
     "rules_field_allow": ("Only from these addresses", "仅限这些地址"),
     "rules_field_origins": ("Origins for CORS", "CORS 允许的来源"),
     "rules_field_https": ("HTTPS only", "仅限 HTTPS"),
+    "rules_field_back": ("Add the prefix to redirects and cookies", "给重定向和 Cookie 加回前缀"),
     "rules_field_compress": ("Compress responses", "压缩响应"),
 }

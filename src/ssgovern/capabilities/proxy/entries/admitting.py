@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import cache
 from importlib.resources import files
 from ipaddress import ip_network
-from urllib.parse import quote
+from urllib.parse import quote, unquote_plus
 
 from ssgovern.capabilities.proxy.compiling.conditions import header_option
 from ssgovern.capabilities.proxy.compiling.model import (
@@ -28,6 +28,7 @@ from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segmen
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
+BACK = "ssg-back"
 """The names of the filters."""
 _NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
 
@@ -48,16 +49,21 @@ def network_of(text: str) -> Resource:
 
 
 @cache
-def _source() -> str:
+def _source(*names: str) -> str:
     folder = files("ssgovern.capabilities.proxy.entries")
-    return "".join(folder.joinpath(each).read_text("utf-8") for each in ("claims.lua", "entry.lua"))
+    return "".join(folder.joinpath(each).read_text("utf-8") for each in names)
+
+
+def back_script() -> Resource:
+    """Return the script of `rewrite-back`."""
+    return {"inline_string": _source("back.lua")}
 
 
 def script_settings(consumers: Iterable[model.ConsumerRule]) -> Resource:
     """Return the settings of the script's filter."""
     # The grammar allows neither quotes nor spaces in digests and names.
     keys = " ".join(f"{k.removeprefix('sha256:')}={e.name}" for e in consumers for k in e.keys)
-    source = {"inline_string": f'local KEYS = "{keys}"\n{_source()}'}
+    source = {"inline_string": f'local KEYS = "{keys}"\n{_source("claims.lua", "entry.lua")}'}
     return extension("filters.http.lua.v3.Lua", default_source_code=source)
 
 
@@ -107,6 +113,8 @@ def filter_settings(entry: model.EntryRule, credentials: Credentials) -> Resourc
     if entry.cors:
         found[CORS] = cors_settings(entry.cors)
         found[ORIGIN] = ENABLED
+    if entry.rewrites_back:
+        found[BACK] = ENABLED
     if entry.compress:
         found[GZIP] = ENABLED
     if changes := _response_changes(entry):
@@ -124,6 +132,8 @@ def _response_changes(entry: model.EntryRule) -> list[Resource]:
         # Envoy echoes the origin even for `*`, so a service's header would trust every site.
         changes.append({"remove": "access-control-allow-credentials"})
     changes += ({"append": header_option(*each)} for each in edits.set)
+    beside = {"append_action": "APPEND_IF_EXISTS_OR_ADD"}
+    changes += ({"append": header_option(*each) | beside} for each in edits.add)
     if entry.cors:
         # Otherwise a cache gives one origin's answer to another.
         changes.append({"append": {"header": {"key": "vary", "value": "Origin"}}})
@@ -197,7 +207,10 @@ def script_metadata(
         edits = replace(edits, set=(("host", address.authority), *edits.set))
     if edits != model.HeaderEdits():
         told["set"] = {":authority" if n == "host" else n: value for n, value in edits.set}
-        told["remove"] = list(edits.remove)
+        told["remove"], told["add"] = list(edits.remove), dict(edits.add)
+    if entry.rewrites_back and (prefixes := model.swapped_prefixes(entry)):
+        outer, inner = (quote(each, _NEVER_ENCODED) for each in prefixes)
+        told["back"] = {"outer": outer, "inner": inner, "start": f"^{_as_pattern(outer)}/"}
     told |= _action(entry)
     return {"filter_metadata": {SCRIPT: {"id": digest(told), "entry": told}}}
 
@@ -208,9 +221,18 @@ def _action(entry: model.EntryRule) -> Resource:
         return {"answer": {":status": str(answer.status), **dict(answer.headers)}, **body}
     if redirect := entry.redirect:
         origin, path = re.findall("^(https?://[^/]*)?(.*)", redirect.to)[0]
-        return {"status": str(redirect.status), "origin": origin, **_template(entry, path or "/")}
+        told = {
+            "status": str(redirect.status),
+            "origin": origin,
+            "fragment": f"#{redirect.fragment}" * bool(redirect.fragment),
+            "drops_query": not redirect.keeps_query,
+        }
+        changes = {"scheme": redirect.scheme, "port": str(redirect.port or "")}
+        told |= {name: each for name, each in changes.items() if each}
+        return told | (_template(entry, path or "/", redirect.query) if redirect.to else {})
     if entry.rewrite:
-        return {"to": domain_of(entry.target), **_template(entry, entry.rewrite)}
+        template = _template(entry, entry.rewrite, entry.rewrite_query)
+        return {"to": domain_of(entry.target), **template}
     stripped = {"strip": entry.strip, "start": f"^{_as_pattern(entry.strip)}/"}
     return {"to": domain_of(entry.target), **(stripped if entry.strip else {})}
 
@@ -225,15 +247,20 @@ def _as_pattern(text: str) -> str:
     return re.sub(r"%[0-9a-fA-F]{2}|\W", spelled, quote(text, _NEVER_ENCODED))
 
 
-def _template(entry: model.EntryRule, template: str) -> Resource:
-    """Return a Lua pattern, and the new path as pieces of text and numbers of its captures."""
+def _template(entry: model.EntryRule, template: str, query: str) -> Resource:
+    """Return a Lua pattern, and the new path and query as pieces of text and numbers of captures."""
     source = captures_of(entry)
     pattern = "".join(
         ("(.*)" if spans_segments(each) else "([^/]+)") if at % 2 else _as_pattern(each)
         for at, each in enumerate(source)
     )
-    pieces = [
-        source[1::2].index(each) + 1 if at % 2 else each
-        for at, each in enumerate(WILDCARD.split(template))
-    ]
-    return {"pattern": f"^{pattern}$", "pieces": pieces}
+
+    def pieces(text: str) -> list[str | int]:
+        split = enumerate(WILDCARD.split(text))
+        return [source[1::2].index(each) + 1 if at % 2 else each for at, each in split]
+
+    told: Resource = {"pattern": f"^{pattern}$", "pieces": pieces(template)}
+    if query:
+        names = (unquote_plus(each.partition("=")[0]) for each in query.split("&"))
+        told |= {"query": pieces(query), "parameters": dict.fromkeys(names, True)}
+    return told

@@ -174,6 +174,42 @@ local function is_admitted(request, headers, entry)
   return not entry.ask or ask(request, headers, entry.ask)
 end
 
+local function joined(pieces, parts, spelled)
+  local texts = {}
+  for i, piece in ipairs(pieces) do texts[i] = type(piece) == "number" and spelled(assert(parts[piece])) or piece end
+  return table.concat(texts)
+end
+
+-- A part of the path must not become a parameter of its own.
+local function as_value(text)
+  return (text:gsub("[^%w%%/._~-]", function(char) return ("%%%02X"):format(char:byte()) end))
+end
+
+-- The entry's parameters replace the client's, since servers disagree on which of two counts.
+local function with_parameters(query, entry, parts)
+  local kept = {joined(entry.query, parts, as_value)}
+  for pair in query:sub(2):gmatch("[^&]+") do
+    if not entry.parameters[unquoted((pair:match("^[^=]*"):gsub("%+", " ")))] then kept[#kept + 1] = pair end
+  end
+  return "?" .. table.concat(kept, "&")
+end
+
+local function origin_of(headers, entry)
+  if not (entry.scheme or entry.port) then return entry.origin end
+  local scheme = entry.scheme or headers:get("x-forwarded-proto")
+  local is_usual = not entry.port or entry.port == (scheme == "https" and "443" or "80")
+  return scheme .. "://" .. headers:get(":authority"):gsub(":%d*$", "") .. (is_usual and "" or ":" .. entry.port)
+end
+
+-- Tells `back.lua` how to undo the changes of the path and the host.
+local function name_way_back(request, headers, entry)
+  if not (headers:get(":path"):match("^[^?]*") .. "/"):find(entry.back.start) then return end
+  local host = headers:get(":authority"):lower()
+  request:streamInfo():dynamicMetadata():set("ssg-back", "way", {
+    outer = entry.back.outer, inner = entry.back.inner, is_told = entry.strip ~= nil,
+    outer_host = host, inner_host = (entry.set and entry.set[":authority"] or host):lower()})
+end
+
 -- Returns the new path and the query, or nothing if the pieces make a segment that leads upwards.
 local function rewritten(headers, entry)
   local path, query = headers:get(":path"):match("^([^?]*)(.*)")
@@ -183,10 +219,11 @@ local function rewritten(headers, entry)
     headers:replace("x-forwarded-prefix", entry.strip)
     return #path > #entry.strip and path:sub(#entry.strip + 1) or "/", query
   end
+  if entry.drops_query then query = "" end
   if not entry.pieces then return path, query end
-  local parts, pieces = {path:match(entry.pattern)}, {}
-  for i, piece in ipairs(entry.pieces) do pieces[i] = type(piece) == "number" and assert(parts[piece]) or piece end
-  path = table.concat(pieces):gsub("//+", "/")
+  local parts = {path:match(entry.pattern)}
+  if entry.query then query = with_parameters(query, entry, parts) end
+  path = joined(entry.pieces, parts, tostring):gsub("//+", "/")
   if not (path .. "/"):find("/%.%.?[/;]") then return path, query end
 end
 
@@ -207,17 +244,20 @@ function envoy_on_request(request)
   if entry.answer then return request:respond(entry.answer, entry.body) end
 
   headers = request:headers()
-  if entry.strip or entry.pieces or entry.base then
+  if entry.back then name_way_back(request, headers, entry) end
+  if entry.strip or entry.pieces or entry.base or entry.status then
     local path, query = rewritten(headers, entry)
     if not path then return refuse(request, "400", "The path is ambiguous.") end
     if entry.status then
-      return request:respond({[":status"] = entry.status, location = entry.origin .. path .. query})
+      local location = origin_of(headers, entry) .. path .. query .. entry.fragment
+      return request:respond({[":status"] = entry.status, location = location})
     end
     headers:replace(":path", (entry.base or "") .. path .. query)
   end
   if entry.set then
     for _, name in ipairs(entry.remove) do headers:remove(name) end
     for name, value in pairs(entry.set) do headers:replace(name, value) end
+    for name, value in pairs(entry.add) do headers:add(name, value) end
   end
   headers:replace("ssg-to", entry.to)
 end

@@ -142,6 +142,7 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
             response_direction_config=whole,
         ),
         fixed(admitting.HEADERS, "header_mutation.v3.HeaderMutation"),
+        fixed(admitting.BACK, "lua.v3.Lua", default_source_code=admitting.back_script()),
         fixed(admitting.CORS, "cors.v3.Cors"),
         fixed(admitting.ORIGIN, "header_mutation.v3.HeaderMutation", mutations=no_origin),
         fixed(admitting.ADDRESSES, "rbac.v3.RBAC"),

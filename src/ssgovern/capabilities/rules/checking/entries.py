@@ -23,7 +23,8 @@ _PROGRAM_MAX = re2.PROGRAM_MAX * 4 // 5
 def check_entry(entry: EntryRule) -> None:
     """Raise RuleSyntaxError, with the path of the field in the entry's document."""
     at = ("rules", entry.position - 1)
-    templates = {"rewrite": entry.rewrite, "redirect": entry.redirect.to if entry.redirect else ""}
+    templates = {"rewrite": entry.rewrite + entry.rewrite_query}
+    templates |= {"redirect": entry.redirect.to + entry.redirect.query} if entry.redirect else {}
     for field, template in templates.items():
         if found := _VARIABLE.search(template):
             raise RuleSyntaxError(

@@ -99,6 +99,7 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("forward", ("forward",), example="orders"),
         RuleField("path", ("match", "path"), "list", "/api/orders/*"),
         RuleField("strip", ("strip",), example="/api"),
+        RuleField("back", ("rewrite-back",), "flag", "false"),
         RuleField("method", ("match", "method"), "list", "GET, POST"),
         RuleField("order", ("order",), example="0"),
         RuleField("allow", ("allow",), "list", "10.0.0.0/8"),

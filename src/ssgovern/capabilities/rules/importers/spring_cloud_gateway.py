@@ -44,7 +44,7 @@ _ARGUMENTS = {
     "PrefixPath": "prefix",
     "SetPath": "template",
     "RewritePath": "regexp replacement",
-    "RedirectTo": "status url",
+    "RedirectTo": "status url includeRequestParams",
     "SetStatus": "status",
     "SetRequestHostHeader": "host",
     "PreserveHostHeader": "",
@@ -212,15 +212,11 @@ class _RouteReader:
             if re.search(r"\{[\w.]+\}", value):
                 raise NotCarriedError("a header's value cannot have a variable")
             edits = route.fields.setdefault("headers", {}).setdefault(edit[2].lower(), {})
-            if edit[1] == "Remove":
-                edits.setdefault("remove", []).append(header.lower())
-            else:
-                edits.setdefault("set", {})[header.lower()] = value
-            if edit[1] == "Add":
-                self._conversion.remark(f"{name} now replaces a header of the same name")
+            _edit_header(edits, edit[1], header.lower(), value)
         elif name == "RedirectTo":
             route.fields["redirect"] = {"to": text("url"), "status": _status(text("status"))}
-            self._conversion.note("its redirect now keeps the request's query")
+            if not arguments.flag("includeRequestParams"):
+                route.fields["redirect"]["keep-query"] = False
         elif name == "SetStatus":
             route.fields["answer"] = {"status": _status(text("status"))}
         elif name == "Retry":
@@ -273,6 +269,20 @@ def _definition(definition: object) -> tuple[str, ForeignFields]:
     return name or "a filter without a name", ForeignFields(
         dict(zip(keys, unnamed, strict=False)) | given
     )
+
+
+def _edit_header(edits: Plain, verb: str, header: str, value: str) -> None:
+    """Join a filter to the earlier ones. An entry removes, then sets, then adds."""
+    if verb == "Add":
+        added = edits.setdefault("add", {})
+        added[header] = f"{added[header]}, {value}" if header in added else value
+        return
+    for earlier in ("set", "add"):
+        edits.get(earlier, {}).pop(header, None)
+    if verb == "Remove":
+        edits.setdefault("remove", []).append(header)
+    else:
+        edits.setdefault("set", {})[header] = value
 
 
 def _path_change(name: str, arguments: ForeignFields) -> PathChange:

@@ -189,6 +189,15 @@ def filled(template: str, source: list[str], path: str) -> str | None:
     return re.sub("(?<!:)//+", "/", WILDCARD.sub(lambda each: values.get(each[0], ""), template))
 
 
+def filled_query(template: str, entry: EntryRule, path: str) -> str:
+    """Return the query of a rewrite or a redirect for a path that fits the entry."""
+    source = captures_of(entry)
+    found = re.fullmatch(_expression_of(source), path)
+    values = dict(zip(source[1::2], found.groups(), strict=True)) if found else {}
+    # A part of the path must not become a parameter of its own.
+    return WILDCARD.sub(lambda each: quote(values.get(each[0], ""), "%/"), template)
+
+
 def forwarded_path(entry: EntryRule, path: str) -> str:
     """Return the path that the service receives for a request that fits the entry."""
     return (entry.address.base if entry.address else "") + _changed_path(entry, path)

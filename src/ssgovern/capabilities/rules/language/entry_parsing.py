@@ -10,6 +10,7 @@ import re
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
+from urllib.parse import quote
 
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import WILDCARD, parse_address
@@ -37,6 +38,8 @@ _FRAMING = ("content-length", "transfer-encoding", "connection", "upgrade", "te"
 _LABEL = "[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?"
 _SEGMENTS = r"(/[A-Za-z0-9._~!$&'()+,=:@%-]+)+"
 _TEMPLATE = r"/([A-Za-z0-9._~!$&'()+,=:@%/*-]|\{\w+(:path)?\})*"
+_QUERY = r"(\?([A-Za-z0-9._~!$&'()+,=:@%/*-]|\{\w+(:path)?\})+)?"
+_FRAGMENT = r"(#[A-Za-z0-9._~!$&'()+,=:@%/?-]+)?"
 _ORIGIN = r"[a-z][a-z0-9+.-]*://(\*\.)?([a-z0-9._-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?"
 _SECRET_PARTS = {"k", "d", "p", "q", "dp", "dq", "qi"}
 
@@ -115,9 +118,15 @@ def _edits(*forbidden: str) -> Read[model.HeaderEdits]:
             raise RuleSyntaxError(f"a request needs its {name}")
         return name
 
+    def repeatable(value: object) -> str:
+        if (name := _free_header(value)) == "host":
+            raise RuleSyntaxError("there is only one host: use 'set'")
+        return name
+
     fields: Fields = {
         "set": ("set", by_name(_free_header, shaped("[ -~]+", "printable ASCII"))),
         "remove": ("remove", several(removable)),
+        "add": ("add", by_name(repeatable, shaped("[ -~]+", "printable ASCII"))),
     }
     return record(model.HeaderEdits, fields)
 
@@ -149,15 +158,33 @@ def _redirect_status(value: object) -> int:
     return status
 
 
+def _encoded(text: str) -> str:
+    return re.sub(r"[^\x00-\x7f]+", lambda each: quote(each[0], errors="replace"), text)
+
+
+def _redirection(to: str = "", **given: Any) -> model.Redirection:
+    if not (to or given.keys() & {"scheme", "port"}):
+        raise RuleSyntaxError("a redirect needs 'to', 'scheme' or 'port'")
+    if "://" in to.partition("?")[0] and given.keys() & {"scheme", "port"}:
+        raise RuleSyntaxError("'to' is a URL: write the scheme and the port there")
+    rest, _, fragment = to.partition("#")
+    path, _, query = rest.partition("?")
+    return model.Redirection(to=path, query=query, fragment=fragment, **given)
+
+
 _REDIRECT: Fields = {
     "to": (
         "to",
         shaped(
-            rf"(https?://[A-Za-z0-9._-]+(:[0-9]+)?|(?=/(?!/)))({_TEMPLATE})?",
-            "a path or a URL without a query, such as https://example.com/new/*",
+            rf"(https?://[A-Za-z0-9._-]+(:[0-9]+)?|(?=/(?!/)))({_TEMPLATE})?{_QUERY}{_FRAGMENT}",
+            "a path or a URL, such as https://example.com/new/*",
+            _encoded,
         ),
     ),
     "status": ("status", _redirect_status),
+    "keep-query": ("keeps_query", flag),
+    "scheme": ("scheme", shaped("https?", "http or https", str.lower)),
+    "port": ("port", whole(1, 65535)),
 }
 
 
@@ -187,12 +214,18 @@ def _entry(**given: Any) -> model.EntryRule:
     if len(actions := [each for each in ("forward", "answer", "redirect") if each in given]) != 1:
         raise RuleSyntaxError("an entry needs exactly one of 'forward', 'answer' and 'redirect'")
     fields = {"address" if isinstance(v, model.ForwardAddress) else n: v for n, v in given.items()}
+    fields["rewrite"], _, fields["rewrite_query"] = given.get("rewrite", "").partition("?")
     rule = model.EntryRule(**fields.pop("headers", {}), **fields)
     if rule.strip and rule.rewrite:
         raise RuleSyntaxError("'strip' and 'rewrite' exclude each other: remove one")
     for name in ("strip", "rewrite"):
         if name in given and actions != ["forward"]:
             raise RuleSyntaxError("only an entry with 'forward' can have it", name, is_name=True)
+    if rule.rewrites_back and not (rule.target and model.swapped_prefixes(rule)):
+        raise RuleSyntaxError(
+            "it needs 'forward', and can undo a 'rewrite' only of the form /a/* to /b/*",
+            "rewrite-back",
+        )
     for match in model.matches_of(rule):
         if match.caller or match.caller_labels or match.lane:
             raise RuleSyntaxError("a request from outside has no caller and no lane", "match")
@@ -212,15 +245,18 @@ def _entry(**given: Any) -> model.EntryRule:
             "it needs a 'match.path' such as /files/*, without '!', 'any', 'not' and 'rpc'",
             "odd-paths",
         )
-    _check_template(rule.rewrite, rule.match, "rewrite")
-    _check_template(rule.redirect.to if rule.redirect else "", rule.match, "redirect")
+    _check_template(rule.rewrite, rule.rewrite_query, rule.match, "rewrite")
+    if rule.redirect:
+        _check_template(rule.redirect.to, rule.redirect.query, rule.match, "redirect")
     return rule
 
 
-def _check_template(template: str, match: model.Match, field: str) -> None:
+def _check_template(template: str, query: str, match: model.Match, field: str) -> None:
     if {".", ".."} & {*template.split("/")}:
         raise RuleSyntaxError("a path has no segment '.' or '..'", field)
-    if not (used := WILDCARD.findall(template)):
+    if any(WILDCARD.search(each.partition("=")[0]) for each in query.split("&")):
+        raise RuleSyntaxError("a wildcard may stand in a parameter's value, not its name", field)
+    if not (used := WILDCARD.findall(template + query)):
         return
     source = model.captured_path(match)
     known = WILDCARD.findall(source)
@@ -271,14 +307,18 @@ def entry_reader(
         "request": ("request_headers", _edits("host")),
         "response": ("response_headers", _edits()),
     }
-    strip = shaped(_SEGMENTS, "the start of a path, such as /api", lambda p: p.removesuffix("/"))
+    strip = shaped(
+        _SEGMENTS, "the start of a path, such as /api", lambda p: _encoded(p).removesuffix("/")
+    )
+    rewrite = shaped(_TEMPLATE + _QUERY, 'a path such as "/v2/{id}/*" or "/find?id={id}"', _encoded)
     fields: Fields = {
         **common,
         "forward": ("forward", lambda to: _address(to) if "://" in str(to) else one_service(to)),
         "answer": ("answer", answer),
-        "redirect": ("redirect", _short(record(model.Redirection, _REDIRECT, "to"), "to")),
+        "redirect": ("redirect", _short(record(_redirection, _REDIRECT), "to")),
         "strip": ("strip", strip),
-        "rewrite": ("rewrite", shaped(_TEMPLATE, 'a path without a query, such as "/v2/{id}/*"')),
+        "rewrite": ("rewrite", rewrite),
+        "rewrite-back": ("rewrites_back", flag),
         "auth": ("auth", auth),
         "allow": ("allow", several(network)),
         "deny": ("deny", several(network)),

@@ -402,6 +402,8 @@ class HeaderEdits:
 
     set: tuple[tuple[str, str], ...] = ()
     remove: tuple[str, ...] = ()
+    add: tuple[tuple[str, str], ...] = ()
+    """Sent beside the values that the header has after `remove` and `set`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -420,8 +422,15 @@ class CorsPolicy:
 class Redirection:
     """Sends the client elsewhere. `to` may use the wildcards of the entry's path."""
 
-    to: str
+    to: str = ""
+    """Without its query and fragment. Empty for the request's own path."""
     status: int = 302
+    query: str = ""
+    fragment: str = ""
+    keeps_query: bool = True
+    scheme: str = ""
+    port: int = 0
+    """With `scheme`, changes the request's own origin; `to` then has none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -464,6 +473,10 @@ class EntryRule(Rule):
     """Why this release cannot read the entry. Its requests are then rejected."""
     strip: str = ""
     rewrite: str = ""
+    """Without its query."""
+    rewrite_query: str = ""
+    rewrites_back: bool = False
+    """Whether `Location` and the paths of cookies get the client's prefix again."""
     auth: Authentication = Authentication()
     allow: tuple[str, ...] = ()
     deny: tuple[str, ...] = ()
@@ -493,6 +506,20 @@ def captured_path(match: Match) -> str:
     """Return the pattern whose wildcards a rewrite can use, or "" if there is not exactly one."""
     wanted = [each for each in match.path if each[:1] != "!"]
     return wanted[0] if len(wanted) == 1 and wanted[0][:1] != "~" else ""
+
+
+def swapped_prefixes(entry: EntryRule) -> tuple[str, str] | None:
+    """Return the start of a path that an entry removes, and the one that it puts in its place.
+
+    Return None if its `rewrite` does more than that.
+    """
+    base = entry.address.base if entry.address else ""
+    if not entry.rewrite:
+        return entry.strip, base
+    paths = captured_path(entry.match), entry.rewrite
+    if not all(each.endswith("/*") and not {*each[:-1]} & {*"*{"} for each in paths):
+        return None
+    return paths[0][:-2], base + paths[1][:-2]
 
 
 def path_prefixes(match: Match) -> list[str]:
