@@ -47,6 +47,7 @@ FIRST = "order: -1"
         ("- | /pay/*", f"- | /pay/a | {FIRST}"),
         ("- | /pay/*", f"- | /PAY/* | {FIRST}"),
         ("- | /pay/", f"- | /pay | {FIRST}"),
+        ("- | /a%7Cb", f"- | /a|b | {FIRST}"),
         ("- | /pay/*", f"- | /{{team}}/a | {FIRST}"),
         ("- | /pay/*", f"- | *.png | {FIRST}"),
         ("- | /pay/*", f"- | ~/shop/.*|/pay/.* | {FIRST}"),

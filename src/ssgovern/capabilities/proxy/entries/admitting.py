@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import cache
 from importlib.resources import files
 from ipaddress import ip_network
-from urllib.parse import quote, unquote_plus
+from urllib.parse import unquote_plus
 
 from ssgovern.capabilities.proxy.compiling.conditions import header_option
 from ssgovern.capabilities.proxy.compiling.model import (
@@ -23,14 +23,13 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, key_set_of
 from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.entries import captures_of, header_value_of
+from ssgovern.capabilities.rules.language.entries import captures_of, encoded_path, header_value_of
 from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
 BACK = "ssg-back"
 """The names of the filters."""
-_NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
 
 
 class ClosedEntryError(ValueError):
@@ -209,7 +208,7 @@ def script_metadata(
         told["set"] = {":authority" if n == "host" else n: value for n, value in edits.set}
         told["remove"], told["add"] = list(edits.remove), dict(edits.add)
     if entry.rewrites_back and (prefixes := model.swapped_prefixes(entry)):
-        outer, inner = (quote(each, _NEVER_ENCODED) for each in prefixes)
+        outer, inner = map(encoded_path, prefixes)
         told["back"] = {"outer": outer, "inner": inner, "start": f"^{_as_pattern(outer)}/"}
     told |= _action(entry)
     return {"filter_metadata": {SCRIPT: {"id": digest(told), "entry": told}}}
@@ -244,11 +243,11 @@ def _as_pattern(text: str) -> str:
         digits = "".join(f"[{each.lower()}{each.upper()}]" for each in found[0][1:])
         return f"%{found[0][0]}{digits}"
 
-    return re.sub(r"%[0-9a-fA-F]{2}|\W", spelled, quote(text, _NEVER_ENCODED))
+    return re.sub(r"%[0-9a-fA-F]{2}|\W", spelled, text)
 
 
 def _template(entry: model.EntryRule, template: str, query: str) -> Resource:
-    """Return a Lua pattern, and the new path and query as pieces of text and numbers of captures."""
+    """Return a Lua pattern, and the new path and query as texts and numbers of its captures."""
     source = captures_of(entry)
     pattern = "".join(
         ("(.*)" if spans_segments(each) else "([^/]+)") if at % 2 else _as_pattern(each)

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.bounds import has_huge_expression
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE
@@ -219,11 +219,12 @@ def _testable_part(entry: EntryRule) -> Match:
     )
     kept = ALWAYS
     # Of two values for one field, the second is narrower.
-    for field in (
+    fields: tuple[dict[str, Any], ...] = (
         *({"path": starts}, {"path": own.path}, {"rpc": own.rpc}, {"method": own.method}),
         *({"any": paths.any}, {"any": own.any}, {"not_": paths.not_}, {"not_": own.not_}),
         *({name: getattr(own, name)} for name in ("headers", "query", "cookies")),
-    ):
+    )
+    for field in fields:
         with suppress(ValueError):
             _matches_of(entry, narrower := replace(kept, **field))
             kept = narrower

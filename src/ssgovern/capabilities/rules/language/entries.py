@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from string import punctuation
 from urllib.parse import quote, unquote
 
 from ssgovern.capabilities.rules.language.matching import (
@@ -31,7 +30,8 @@ _SEPARATORS = "%2[fF]|%5[cC]"
 _NEVER_MEANT = r"%(0[0-9a-dA-D]|2[eE])"
 MISLEADING = rf".*(%5[cC]|{_NEVER_MEANT}|(/|%2[fF])\.\.?($|[/;%])).*"
 """Paths that `odd-paths` does not admit, since a server may read them as leading upwards."""
-_VARYING = re.compile(r'(%[0-9][a-fA-F]|%[a-fA-F][0-9a-fA-F]|["#<>^`{|}])')
+_VARYING = re.compile("(%[0-9][a-fA-F]|%[a-fA-F][0-9a-fA-F])")
+_NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
 NEEDLESS_ESCAPE = "%(2[dDeE]|3[0-9]|[46][1-9a-fA-F]|[57][0-9aA]|5[fF]|7[eE])"
 PLAIN_HOST = r"([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?"
 
@@ -92,7 +92,7 @@ def _may_begin_with(match: Match, prefix: str) -> bool:
 
 def odd_paths_of(entry: EntryRule) -> str:
     """Return the expression of the paths that begin with one of an entry's prefixes."""
-    starts = (_expression_of([quote(each, punctuation)]) for each in path_prefixes(entry.match))
+    starts = (_expression_of([encoded_path(each)]) for each in path_prefixes(entry.match))
     return f"({'|'.join(starts)}).*"
 
 
@@ -116,9 +116,19 @@ def closeness(host: str, entry: EntryRule) -> int:
     return max((len(each) + (each[0] != "*") for each in fitting), default=0)
 
 
+def encoded_path(text: str) -> str:
+    """Encode what Envoy encodes before it matches a path, such as a space or `|`."""
+    return quote(text, _NEVER_ENCODED)
+
+
 def encoded(match: Match) -> Match:
     """Return a match whose paths are spelled as clients send them."""
-    paths = (p if p.lstrip("!")[:1] == "~" else quote(p, punctuation) for p in match.path)
+
+    def spelled(pattern: str) -> str:
+        pieces = enumerate(WILDCARD.split(pattern))
+        return "".join(each if at % 2 else encoded_path(each) for at, each in pieces)
+
+    paths = (p if p.lstrip("!")[:1] == "~" else spelled(p) for p in match.path)
     return replace(
         match,
         path=tuple(paths),
@@ -128,10 +138,7 @@ def encoded(match: Match) -> Match:
 
 
 def in_any_spelling(match: Match) -> Match:
-    """Return a match that fits a path however its client encodes what must be encoded.
-
-    curl writes `%e8` for a browser's `%E8`, and only some clients encode `|`.
-    """
+    """Return a match that fits a path's escapes in either case: curl writes `%e8` for `%E8`."""
     return replace(
         match,
         path=tuple(map(_in_any_spelling, encoded(Match(path=match.path)).path)),
@@ -152,9 +159,7 @@ def _expression_of(pieces: Sequence[str], group: str = "({})") -> str:
     """Return the expression of text and wildcards in turn, with a `group` for each wildcard."""
 
     def spelled(text: str) -> str:
-        if not _VARYING.fullmatch(text):
-            return re.escape(text)
-        return f"(?i:{text})" if text[0] == "%" else f"(?i:\\{text}|%{ord(text):02x})"
+        return f"(?i:{text})" if _VARYING.fullmatch(text) else re.escape(text)
 
     return "".join(
         group.format(".*" if spans_segments(each) else "[^/]+")
