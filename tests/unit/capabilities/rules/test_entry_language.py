@@ -7,6 +7,7 @@ import json
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
+from ssgovern.capabilities.rules.checking.doubts import doubts_of
 from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.model import ALWAYS, Match, RuleSet
@@ -144,3 +145,11 @@ def test_a_guard_for_one_host_does_not_cover_another() -> None:
     ]
     entries = RuleSet.of((check_text(HEAD + each).document for each in parts), 0).entries
     assert [entry.id for entry, _ in exposures(entries)] == ["gateway.entry.rest#1"]
+
+
+@pytest.mark.parametrize(("caller", "warnings"), [("gateway", 0), ("web", 1)])
+def test_the_gateway_may_balance_by_the_client_s_address(caller: str, warnings: int) -> None:
+    """Unlike other callers it knows that address, and socket.io needs such a rule."""
+    rule = f"{{match: {{caller: {caller}}}, balance: {{by: hash, key: ip}}}}"
+    document = check_text(f"{{kind: call, service: chat, rules: [{rule}]}}").document
+    assert len([*doubts_of(document, 0)]) == warnings

@@ -43,6 +43,8 @@ def doubts_of(document: model.RuleDocument, now_s: float) -> Iterator[str]:
 
 
 def _reads_ip_at_caller(rule: model.Rule) -> bool:
+    if rule.match.caller == ("gateway",):
+        return False
     keys: Sequence[str] = ()
     match rule:
         case model.LaneRule() | model.LimitRule(at="callee" | "gateway"):
