@@ -23,7 +23,9 @@ from ssgovern.node.tls.certificates import write_pem
 class _Echo(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         body = f"{getattr(self.connection, 'sni', '-')} {self.headers['host']} {self.path}".encode()
-        self.wfile.write(b"HTTP/1.0 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
+        more = b"set-cookie: a=%b\r\n" % (b"x" * 500) * int(self.headers.get("x-cookies", 0))
+        head = b"HTTP/1.0 200 OK\r\n%bcontent-length: %d\r\n\r\n" % (more, len(body))
+        self.wfile.write(head + body)
 
 
 @contextmanager
@@ -47,7 +49,7 @@ def echoing(folder: Path, *hosts: str, authority: str = "test CA") -> Iterator[i
 
 
 def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
-    """That holds for a URL and for an instance, by name and by address."""
+    """That holds for a URL and for an instance, by name and by address. Headers have a set size."""
     with running_site() as site, ExitStack() as stack:
         good, other, plain = (
             stack.enter_context(echoing(site.path, *hosts))
@@ -81,13 +83,16 @@ def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
         rules.append(f"- {{forward: 'http://127.0.0.1:{plain}/b', {own_host}}}")
         (authority := site.path / "ca.pem").write_bytes(ca().cert)
         options = ("--port", port := free_port(), "--concurrency", 1, "--upstream-ca", authority)
-        gateway = site.start("gateway", *options).says("serves")
+        gateway = site.start("gateway", *options, "--max-header-size", 90).says("serves")
         site.apply(HEAD + "\n".join(rules))
         for number, (to, wanted) in enumerate(ways.items()):
             answers = {get(port, f"/{number}/a?b=c", host="shop") for _ in range(4)}
             found = {text if status == 200 else status for status, text in answers}
             assert found == wanted, f"{to} {answers} {gateway.said()}"
         assert get(port, "/x/../../a") == (200, "- h /b/a")
+        large = {"x-a": "a" * 40_000, "x-b": "b" * 40_000, "x-cookies": "130"}
+        more = ({}, {"x-c": "c" * 40_000}, {"x-cookies": "250"})
+        assert [get(port, **large | each)[0] for each in more] == [200, 431, 502]
         explained = site.run("rules explain --from gateway --path /0/a")
         assert f"forwards to https://localhost:{good}/v1/a" in explained
         authority.write_text("no certificate")

@@ -14,7 +14,7 @@ from ssgovern.capabilities.proxy.agent.hosts import HostNames, is_address
 from ssgovern.capabilities.proxy.agent.source import AgentContext
 from ssgovern.capabilities.proxy.commands.options import agent_client, directory_for, envoy_options
 from ssgovern.capabilities.proxy.commands.signals import OperatorSignals
-from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
+from ssgovern.capabilities.proxy.compiling.model import HEADERS_KIB_DEFAULT, ProxyIdentity
 from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
 from ssgovern.capabilities.proxy.entries.gateway import GatewayOptions
 from ssgovern.capabilities.proxy.envoy.binary import find_envoy
@@ -89,6 +89,15 @@ def _networks(
     help="Write a line of JSON for each request; - is standard output.",
 )
 @click.option(
+    "--max-header-size",
+    "headers_kib_max",
+    type=click.IntRange(8, 8192),
+    default=HEADERS_KIB_DEFAULT,
+    show_default=True,
+    metavar="KIB",
+    help="Size of all headers of a request, or of a response.",
+)
+@click.option(
     "--service", default="gateway", show_default=True, help="The service whose entries it serves."
 )
 @click.option("--zone", default="", help="Zone, for rules that prefer nearby instances.")
@@ -125,6 +134,7 @@ async def gateway(
     upstream_ca: Path | None,
     trusted_proxies: tuple[str, ...],
     access_log: str | None,
+    headers_kib_max: int,
     service: str,
     zone: str,
     meta: dict[str, str],
@@ -145,7 +155,9 @@ async def gateway(
     key = ServiceKey(target.namespace, target.group_name, service)
     check_key(key)
     check_service(service)
-    options = GatewayOptions(host, port, tls_port, trusted_proxies, access_log or "")
+    options = GatewayOptions(
+        host, port, tls_port, trusted_proxies, access_log or "", headers_kib_max
+    )
     ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
     labels = {**meta, "zone": zone} if zone else meta
     announce = announcer(target)
@@ -183,7 +195,11 @@ async def gateway(
                 with report.while_needed():
                     await agent.start_envoy(supervisor, [(host, each) for each in ports.values()])
                     proxy = ProxyIdentity(
-                        kind="gateway", service=service, labels=labels, trust=trust
+                        kind="gateway",
+                        service=service,
+                        labels=labels,
+                        trust=trust,
+                        headers_kib_max=headers_kib_max,
                     )
                     place = ServedPlace(port=min(ports.values()))
                     steering = await agent.steer(proxy, layout, place)

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.model import (
+    HEADER_COUNT_MAX,
     ProxyIdentity,
     Resource,
     Series,
@@ -101,7 +102,7 @@ class ServiceClusters:
         members = [] if isinstance(found, CallRefusal) else [each.instance for each in found]
         if self._proxy.kind != "grpc":
             speakers = members or [each.instance for each in self._upstreams]
-            fields["typed_extension_protocol_options"] = _protocol(speakers, call)
+            fields["typed_extension_protocol_options"] = _protocol(speakers, call, self._proxy)
             if secured:
                 fields["transport_socket_matches"] = [
                     _tls(each, self._proxy.trust, speakers) for each in self._server_names
@@ -227,12 +228,16 @@ def _tls(name: str, trust: str, instances: list[Instance]) -> Resource:
     return {"name": statistics_name(name), "match": {"name": name}, "transport_socket": socket}
 
 
-def _protocol(instances: list[Instance], call: model.CallRule) -> Resource:
+def _protocol(instances: list[Instance], call: model.CallRule, proxy: ProxyIdentity) -> Resource:
     is_grpc = _is_grpc(instances)
     idle_s = (call.connections or model.ConnectionPolicy()).idle_s
     options = extension(
         _HTTP_OPTIONS.removeprefix("envoy.extensions."),
-        common_http_protocol_options={"idle_timeout": duration(idle_s)},
+        common_http_protocol_options={
+            "idle_timeout": duration(idle_s),
+            "max_headers_count": HEADER_COUNT_MAX,
+            "max_response_headers_kb": proxy.headers_kib_max,
+        },
         explicit_http_config={"http2_protocol_options" if is_grpc else "http_protocol_options": {}},
     )
     return {_HTTP_OPTIONS: options}

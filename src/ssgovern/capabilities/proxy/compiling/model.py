@@ -11,6 +11,9 @@ from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.language.proxies import ProxyKind
 
 Resource = dict[str, Any]
+HEADERS_KIB_DEFAULT = 60
+HEADER_COUNT_MAX = 1_000
+"""Envoy's default of 100 refuses a response that sets many cookies."""
 _DURATION_S_MAX = 3650 * 86_400.0
 
 _FILTER_CONFIG = "type.googleapis.com/envoy.config.route.v3.FilterConfig"
@@ -31,6 +34,8 @@ class ProxyIdentity:
     """Whether a sidecar also receives its program's requests, and draws their lanes there."""
     trust: str = ""
     """The file of CAs for instances with `secure=true`. Without it, all are called in clear."""
+    headers_kib_max: int = HEADERS_KIB_DEFAULT
+    """The size of a response's headers together."""
 
 
 class Series(NamedTuple):

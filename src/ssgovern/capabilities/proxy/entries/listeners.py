@@ -9,7 +9,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER
-from ssgovern.capabilities.proxy.compiling.model import Resource, extension
+from ssgovern.capabilities.proxy.compiling.model import (
+    HEADER_COUNT_MAX,
+    HEADERS_KIB_DEFAULT,
+    Resource,
+    extension,
+)
 from ssgovern.capabilities.proxy.entries import admitting
 from ssgovern.capabilities.proxy.xds.resources import ADS
 
@@ -53,6 +58,7 @@ class GatewayOptions:
     """The networks whose `x-forwarded-for` and `x-forwarded-proto` are believed."""
     access_log: str = ""
     """A file, `-` for standard output, or empty for none."""
+    headers_kib_max: int = HEADERS_KIB_DEFAULT
 
 
 def listeners_of(
@@ -106,7 +112,11 @@ def _manager(options: GatewayOptions, filters: Sequence[Resource]) -> Resource:
         upgrade_configs=[{"upgrade_type": "websocket"}],
         request_headers_timeout="30s",
         stream_idle_timeout="3600s",
-        common_http_protocol_options={"idle_timeout": "900s"},
+        common_http_protocol_options={
+            "idle_timeout": "900s",
+            "max_headers_count": HEADER_COUNT_MAX,
+        },
+        max_request_headers_kb=options.headers_kib_max,
         http_protocol_options={
             "accept_http_10": True,
             "default_host_for_http_10": "unnamed",
