@@ -209,7 +209,7 @@ def script_metadata(
         told["remove"], told["add"] = list(edits.remove), dict(edits.add)
     if entry.rewrites_back and (prefixes := model.swapped_prefixes(entry)):
         outer, inner = map(encoded_path, prefixes)
-        told["back"] = {"outer": outer, "inner": inner, "start": f"^{_as_pattern(outer)}/"}
+        told["back"] = {"outer": outer, "inner": inner}
     told |= _action(entry)
     return {"filter_metadata": {SCRIPT: {"id": digest(told), "entry": told}}}
 
@@ -232,8 +232,7 @@ def _action(entry: model.EntryRule) -> Resource:
     if entry.rewrite:
         template = _template(entry, entry.rewrite, entry.rewrite_query)
         return {"to": domain_of(entry.target), **template}
-    stripped = {"strip": entry.strip, "start": f"^{_as_pattern(entry.strip)}/"}
-    return {"to": domain_of(entry.target), **(stripped if entry.strip else {})}
+    return {"to": domain_of(entry.target), **({"strip": entry.strip} if entry.strip else {})}
 
 
 def _as_pattern(text: str) -> str:

@@ -3,6 +3,7 @@
 -- Envoy lets a request go on after a fault in a script. So an entry's own route only answers 503,
 -- and the last statement here is the only way to a service. The entry comes as the route's
 -- metadata: no text of a rule is part of this script. `KEYS` and `claims.lua` are put before it.
+-- During an upgrade it meets the last release's metadata, so a new field must be optional.
 local band, bxor, bnot, ror, shr, int = bit.band, bit.bxor, bit.bnot, bit.ror, bit.rshift, bit.tobit
 
 local consumers = {}
@@ -174,6 +175,12 @@ local function is_admitted(request, headers, entry)
   return not entry.ask or ask(request, headers, entry.ask)
 end
 
+-- Escapes may be in either case.
+local function is_under(path, prefix)
+  local start = (path .. "/"):sub(1, #prefix + 1)
+  return start == prefix .. "/" or start:gsub("%%%x%x", string.upper) == prefix:gsub("%%%x%x", string.upper) .. "/"
+end
+
 local function joined(pieces, parts, spelled)
   local texts = {}
   for i, piece in ipairs(pieces) do texts[i] = type(piece) == "number" and spelled(assert(parts[piece])) or piece end
@@ -203,7 +210,7 @@ end
 
 -- Tells `back.lua` how to undo the changes of the path and the host.
 local function name_way_back(request, headers, entry)
-  if not (headers:get(":path"):match("^[^?]*") .. "/"):find(entry.back.start) then return end
+  if not is_under(headers:get(":path"):match("^[^?]*"), entry.back.outer) then return end
   local host = headers:get(":authority"):lower()
   request:streamInfo():dynamicMetadata():set("ssg-back", "way", {
     outer = entry.back.outer, inner = entry.back.inner, is_told = entry.strip ~= nil,
@@ -215,7 +222,7 @@ local function rewritten(headers, entry)
   local path, query = headers:get(":path"):match("^([^?]*)(.*)")
   headers:replace("x-envoy-original-path", path)
   if entry.strip then
-    if not (path .. "/"):find(entry.start) then return path, query end
+    if not is_under(path, entry.strip) then return path, query end
     headers:replace("x-forwarded-prefix", entry.strip)
     return #path > #entry.strip and path:sub(#entry.strip + 1) or "/", query
   end
@@ -249,7 +256,7 @@ function envoy_on_request(request)
     local path, query = rewritten(headers, entry)
     if not path then return refuse(request, "400", "The path is ambiguous.") end
     if entry.status then
-      local location = origin_of(headers, entry) .. path .. query .. entry.fragment
+      local location = origin_of(headers, entry) .. path .. query .. (entry.fragment or "")
       return request:respond({[":status"] = entry.status, location = location})
     end
     headers:replace(":path", (entry.base or "") .. path .. query)
@@ -257,7 +264,7 @@ function envoy_on_request(request)
   if entry.set then
     for _, name in ipairs(entry.remove) do headers:remove(name) end
     for name, value in pairs(entry.set) do headers:replace(name, value) end
-    for name, value in pairs(entry.add) do headers:add(name, value) end
+    for name, value in pairs(entry.add or {}) do headers:add(name, value) end
   end
   headers:replace("ssg-to", entry.to)
 end
