@@ -144,6 +144,7 @@ TEXTS: dict[str, tuple[str, str]] = {
     "rules_field_hint": ("Advice in the message", "通知中的处理建议"),
     "rules_choice_error-ratio": ("Share of failed calls", "错误率"),
     "rules_choice_refused-ratio": ("Share of refused calls", "拒绝率"),
+    "rules_choice_error-logs": ("Error lines a minute", "每分钟错误日志数"),
     "rules_choice_p50": ("Median latency", "延迟中位数"),
     "rules_choice_p95": ("Latency, p95", "延迟 p95"),
     "rules_choice_p99": ("Latency, p99", "延迟 p99"),

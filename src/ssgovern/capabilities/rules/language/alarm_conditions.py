@@ -46,6 +46,7 @@ METRICS: dict[str, Read[float]] = {
     **dict.fromkeys(("error-ratio", "refused-ratio"), share),
     **dict.fromkeys(("p50", "p95", "p99"), pause),
     **dict.fromkeys(("rate", "instances", "open-breakers", "stuck-transactions"), amount),
+    "error-logs": amount,
     "cpu": _cores,
     **dict.fromkeys(("memory", "disk", "load", "gc-time"), share),
     **dict.fromkeys(("gc-pause", "loop-lag", "link-age"), pause),
@@ -59,8 +60,8 @@ _OF_PROCESSES = ("cpu", "load", "loop-lag", "gc-pause", "gc-time", "process-memo
 METRICS_ON = {
     "service": tuple(METRICS),
     "route": _OF_CALLS,
-    "version": _OF_CALLS,
-    "instance": (*_OF_CALLS, *_OF_PROCESSES),
+    "version": (*_OF_CALLS, "error-logs"),
+    "instance": (*_OF_CALLS, "error-logs", *_OF_PROCESSES),
     "machine": ("cpu", "memory", "disk", "network", "disk-io"),
 }
 
@@ -90,7 +91,7 @@ def condition(**given: Any) -> AlarmCondition:
         raise RuleSyntaxError(f"on: {on} has only the metrics {', '.join(METRICS_ON[on])}", "on")
     if "only" in given and on == "service":
         raise RuleSyntaxError("'only' needs 'on': route, version, instance or machine", "only")
-    if "over_s" in given and metric not in (known := (*_OF_CALLS, "refused-ratio")):
+    if "over_s" in given and metric not in (known := (*_OF_CALLS, "refused-ratio", "error-logs")):
         raise RuleSyntaxError(f"'over' applies only to {', '.join(known)}: use 'for'", "over")
     if not _OVER_S_MIN <= given.get("over_s", _OVER_S_MIN) <= _OVER_S_MAX:
         raise RuleSyntaxError("a window is from 10s to 30m long", "over")
