@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -38,7 +38,7 @@ class CallFigures(TelemetryBody):
     """A number of calls and their durations. Percentiles are within 2.2 %; 0 without calls."""
 
     calls: int
-    errors: int = Field(description="calls with status 5xx or without an answer")
+    errors: int = Field(description="calls with status 5xx, a failed span, or no answer")
     rate: float = Field(description="calls per second")
     mean_ms: float
     p50_ms: float
@@ -126,6 +126,34 @@ class CallBreakdown(TelemetryAnswer):
     """Groups of calls, the busiest first."""
 
     groups: list[NamedCalls]
+
+
+Sign = Literal["4xx", "dependencies", "error-logs", "ejected", "waiting", "in-lane"]
+"""What is counted of an instance besides its calls and their failures.
+
+In turn: its answers with status 4xx, the failed calls that it made, its error lines, the callers
+that had ejected it, the calls that waited while it ended none, and any record of an OpenTelemetry
+process whose resource names a lane.
+"""
+
+
+class SignCount(NamedTuple):
+    """How often one sign of one instance was counted in one interval."""
+
+    time_ms: int
+    service: str
+    instance: str
+    version: str
+    sign: str
+    view: int
+    """The source. Several may count the same events, so their counts are never added up."""
+    times: int
+
+
+class SignList(TelemetryAnswer):
+    """Counts of signs, in no order. Those of several collectors may have the same names."""
+
+    signs: list[SignCount]
 
 
 # --- spans and logs ------------------------------------------------------------------------

@@ -15,6 +15,9 @@ from ssgovern.model import DEFAULT_NAMESPACE, check_name
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
 
+NO_SUCH_QUERY = "this collector has no query"
+"""Begins the reason for which an older collector is missing from an answer."""
+
 Time = Annotated[str, Field(max_length=40)]
 TraceId = Annotated[str, Field(pattern=r"^([0-9a-fA-F]{16}|[0-9a-fA-F]{32})?$")]
 
@@ -125,6 +128,17 @@ class BreakdownQuery(EdgeQuery[answers.CallBreakdown]):
 
     by: Literal["service", "route", "lane", "version", "instance", "status"] = "route"
     top: int = Field(default=100, ge=1, le=2_000, description="return this many of the busiest")
+
+
+class SignsQuery(TelemetryQuery[answers.SignList]):
+    """The signs of instances in the last hours, for the judge of rollouts and for alarms."""
+
+    kind = "signs"
+    answer = answers.SignList
+
+    service: Name = Field(default="", description="empty: all")
+    sign: Name = Field(default="", description="empty: all")
+    is_summed: bool = Field(default=False, description="sum the intervals of the range")
 
 
 # --- spans and logs ------------------------------------------------------------------------
@@ -339,7 +353,7 @@ QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
         *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
         *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery, LogSummaryQuery),
         *(StatementsQuery, CallTreeQuery, ChosenTracesQuery),
-        TotalsQuery,
+        *(TotalsQuery, SignsQuery),
         *(MachinesQuery, RuntimesQuery, SampleSeriesQuery, CollectorsQuery),
     )
 }

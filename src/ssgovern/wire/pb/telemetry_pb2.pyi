@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TelemetryReport(_message.Message):
-    __slots__ = ("reporter", "sequence", "sent_ms", "namespace", "service", "instance", "version", "machine", "calls", "spans", "logs", "samples", "losses", "retried", "attempts")
+    __slots__ = ("reporter", "sequence", "sent_ms", "namespace", "service", "instance", "version", "machine", "calls", "spans", "logs", "samples", "losses", "retried", "attempts", "ejected", "waiting")
     REPORTER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SENT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -24,6 +24,8 @@ class TelemetryReport(_message.Message):
     LOSSES_FIELD_NUMBER: _ClassVar[int]
     RETRIED_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    EJECTED_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FIELD_NUMBER: _ClassVar[int]
     reporter: bytes
     sequence: int
     sent_ms: int
@@ -39,7 +41,9 @@ class TelemetryReport(_message.Message):
     losses: _containers.RepeatedCompositeFieldContainer[ReportedLoss]
     retried: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
     attempts: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
-    def __init__(self, reporter: _Optional[bytes] = ..., sequence: _Optional[int] = ..., sent_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., service: _Optional[str] = ..., instance: _Optional[str] = ..., version: _Optional[str] = ..., machine: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., spans: _Optional[_Iterable[_Union[ReportedSpan, _Mapping]]] = ..., logs: _Optional[_Iterable[_Union[ReportedLog, _Mapping]]] = ..., samples: _Optional[_Iterable[_Union[ReportedSample, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ReportedLoss, _Mapping]]] = ..., retried: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., attempts: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ...) -> None: ...
+    ejected: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
+    waiting: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
+    def __init__(self, reporter: _Optional[bytes] = ..., sequence: _Optional[int] = ..., sent_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., service: _Optional[str] = ..., instance: _Optional[str] = ..., version: _Optional[str] = ..., machine: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., spans: _Optional[_Iterable[_Union[ReportedSpan, _Mapping]]] = ..., logs: _Optional[_Iterable[_Union[ReportedLog, _Mapping]]] = ..., samples: _Optional[_Iterable[_Union[ReportedSample, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ReportedLoss, _Mapping]]] = ..., retried: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., attempts: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., ejected: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ...) -> None: ...
 
 class ReportedCalls(_message.Message):
     __slots__ = ("time_ms", "is_incoming", "peer", "route", "method", "status_class", "lane", "version", "cells", "counts", "instance")

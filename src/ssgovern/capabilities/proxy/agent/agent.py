@@ -142,7 +142,7 @@ class Agent:
         if envoy is not None:
             admin = self._directory.admin_socket
             reporter = ProxyReporter(self.context, admin, steering, place or ServedPlace())
-            handlers.append(reporter.handler())
+            handlers += reporter.handlers()
             await reporter.begin(envoy)
             self.spawn(reporter.run(envoy))
         await self.stack.enter_async_context(server.serving(handlers))

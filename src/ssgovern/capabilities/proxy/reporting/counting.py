@@ -8,13 +8,15 @@ route's durations. Invariant: dividing never changes a sum.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import starmap
 from typing import NamedTuple, TypeVar
 
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, Series, digest
-from ssgovern.capabilities.proxy.reporting.statistics import Hosts, Responses, cell_of
+from ssgovern.capabilities.proxy.reporting.statistics import Abandoned, Hosts, Responses, cell_of
 from ssgovern.capabilities.rules.limits import ROUTE_CHARS_MAX
 from ssgovern.capabilities.rules.sdk.counts import (
+    ABANDONED,
     ATTEMPT_SERIES_MAX,
     CALLEE_SIDE,
     CALLER_SIDE,
@@ -23,6 +25,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     AttemptKey,
     SeriesKey,
 )
+from ssgovern.capabilities.rules.sdk.state import CalledInstance
 from ssgovern.model import Instance, instance_id
 
 _K = TypeVar("_K")
@@ -64,11 +67,17 @@ def divided(total: int, weights: Mapping[_K, int]) -> dict[_K, int]:
 def routes_by_cluster(grown: Mapping[str, Responses]) -> dict[str, dict[str, Responses]]:
     """Return the routes that had calls, by their cluster and their `stat_prefix`."""
     found: dict[str, dict[str, Responses]] = {}
+    for cluster, prefix, responses in _routes(grown):
+        if responses.classes or responses.retried:
+            found.setdefault(cluster, {})[prefix] = responses
+    return found
+
+
+def _routes(grown: Mapping[str, Responses]) -> Iterator[tuple[str, str, Responses]]:
     for group, responses in grown.items():
         _, is_route, prefix = group.partition(".route.")
-        if is_route and (responses.classes or responses.retried):
-            found.setdefault(prefix.rpartition("_")[0], {})[prefix] = responses
-    return found
+        if is_route:
+            yield prefix.rpartition("_")[0], prefix, responses
 
 
 class ProxyTally:
@@ -81,6 +90,8 @@ class ProxyTally:
         self._clusters: dict[str, _Cluster] = {}
         self._called: Mapping[str, Called] = {}
         self._ahead: Counter[int] = Counter()
+        self._waiting: Counter[str] = Counter()
+        """For each cluster, the attempts that have begun since about the last one ended."""
 
     def begin_at(self, hosts: Hosts) -> None:
         """Count only the attempts that come after these."""
@@ -125,6 +136,50 @@ class ProxyTally:
             for removed in before.compiled.series.keys() - kept.keys():
                 self._clusters.pop(removed, None)
         self._called = called
+
+    def add_abandoned(self, requests: Mapping[Abandoned, int], entries: Collection[str]) -> None:
+        """Count the requests whose callers left. Call this after `add_sent`."""
+        own, version = self._service, self._version
+        for (listener, cell, cluster, address, entry), count in requests.items():
+            if listener != "outbound":
+                route = entry if listener == "gateway" and entry in entries else ""
+                key = ("", own, route, "", ABANDONED, "", version, CALLEE_SIDE)
+                _add(self.series, key, count, {cell: 1})
+            if found := self._member_at(cluster, address):
+                (callee, _, lane, _), (instance, its) = found
+                key = (own, callee, "", "", ABANDONED, lane, its, CALLER_SIDE)
+                _add(self.series, key, count, {cell: 1})
+                _add(self.attempts, (own, callee, instance, its, ABANDONED), count, {cell: 1})
+
+    def standing(
+        self,
+        grown: Mapping[str, Responses],
+        abandoned: Mapping[Abandoned, int],
+        ejected: Iterable[tuple[str, str]],
+    ) -> Iterator[CalledInstance]:
+        """Yield the ejected instances, and the calls that wait for a version that ends none."""
+        sent, ended = Counter[str](), Counter[str]()
+        for cluster, _, each in _routes(grown):
+            sent[cluster] += each.sent
+            ended[cluster] += each.classes.total() + each.retried
+        for request, count in abandoned.items():
+            ended[request.cluster] += count
+        before = {k: v for k, v in self._waiting.items() if not ended[k] and self._member_at(k, "")}
+        self._waiting = Counter(before) + sent - ended
+        for cluster, count in self._waiting.items():
+            # Calls in a lane may wait for that lane's instances, which are not named here.
+            if not ended[cluster] and (found := self._member_at(cluster, "")) and not found[0].lane:
+                yield CalledInstance(found[0].service, *found[1], is_ejected=False, waiting=count)
+        for found in dict.fromkeys(filter(None, starmap(self._member_at, ejected))):
+            yield CalledInstance(found[0].service, *found[1], is_ejected=True, waiting=0)
+
+    def _member_at(self, cluster: str, address: str) -> tuple[Series, _Member] | None:
+        called = self._called.get(cluster.rpartition("_")[0])
+        if called is None or (series := called.compiled.series.get(cluster)) is None:
+            return None
+        listed = (each for each in called.instances if instance_id(each.host, each.port) == address)
+        member = next((_Member(e.id, e.version) for e in listed), _Member(OTHER, series.version))
+        return series, member
 
     def _add_cluster(
         self,

@@ -1,7 +1,7 @@
 """Presents one Envoy to the SDK's reporter as a governor, so that it needs no way of its own.
 
 The reporter's thread reads Envoy's statistics at the very end of each interval. Envoy sends its
-spans to the agent, so it needs neither a collector's address nor a token.
+spans and abandoned requests to the agent, so it needs neither a collector's address nor a token.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import grpc
 import httpx
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from ssgovern.capabilities.proxy.agent.source import AgentContext
@@ -27,7 +29,7 @@ from ssgovern.capabilities.proxy.reporting.spans import call_span
 from ssgovern.capabilities.rules.sdk.context import CallerIdentity
 from ssgovern.capabilities.rules.sdk.counts import AttemptKey, CallCounts, CallSeries
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
-from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
+from ssgovern.capabilities.rules.sdk.state import CalledInstance, GovernorState, ServedPlace
 from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, report_for
 from ssgovern.errors import UnavailableError
 
@@ -39,6 +41,9 @@ _MERGE_S = 0.05
 """Durations that Envoy has not merged after this long are read with the next interval."""
 _SPAN_BYTES_PER_TICK_MAX = 128 << 10
 """About 1,000 spans a second; more are dropped. Any client can ask for its request's trace."""
+_ABANDONED_KINDS_MAX = 20_000
+"""Beyond this, an interval's abandoned requests of new kinds lose their duration and entry."""
+_LOGS_SERVICE = "opentelemetry.proto.collector.logs.v1.LogsService"
 _TRACE_SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
 
 
@@ -54,11 +59,21 @@ class EnvoyCounts(CallCounts):
         self._read_pid: int | None = None
         self._totals: statistics.Totals = {}
         self._tally = ProxyTally(*self._own)
+        self._abandoned: Counter[statistics.Abandoned] = Counter()
+        self.standing: tuple[CalledInstance, ...] = ()
+        """The ejected and the silent instances that the last `drain` found."""
+
+    def add_abandoned(self, request: statistics.Abandoned) -> None:
+        """Count a request whose caller has left. Any thread may call this."""
+        with self.lock:
+            if len(self._abandoned) >= _ABANDONED_KINDS_MAX and request not in self._abandoned:
+                request = request._replace(cell=0, entry="")
+            self._abandoned[request] += 1
 
     def skip_earlier(self) -> None:
         """Leave out the calls so far, which an earlier agent has reported. Raises HTTPError."""
         _, hosts = self._read()
-        self._tally.begin_at(hosts)
+        self._tally.begin_at(statistics.read_hosts(hosts))
 
     def drain(self) -> list[CallSeries]:
         """Return the calls since the last drain. If Envoy does not answer, they come later."""
@@ -66,14 +81,20 @@ class EnvoyCounts(CallCounts):
             grown, hosts = self._read()
         except httpx.HTTPError as error:
             _logger.debug("Envoy's statistics cannot be read: %r", error)
+            self.standing = ()
             return []
+        with self.lock:
+            abandoned, self._abandoned = self._abandoned, Counter()
         steering, tally = self._steering, self._tally
         called = {
             each.host["name"]: Called(each, steering.instances_of(name))
             for name, each in steering.callees.copy().items()
         }
-        tally.add_received(grown, (each.id for each in steering.rules.entries))
-        tally.add_sent(routes_by_cluster(grown), hosts, called)
+        entries = dict.fromkeys(each.id for each in steering.rules.entries)
+        tally.add_received(grown, entries)
+        tally.add_sent(routes_by_cluster(grown), statistics.read_hosts(hosts), called)
+        tally.add_abandoned(abandoned, entries)
+        self.standing = tuple(tally.standing(grown, abandoned, statistics.read_ejected(hosts)))
         series, tally.series = tally.series, {}
         return [CallSeries(*key, cells) for key, cells in series.items()]
 
@@ -82,7 +103,7 @@ class EnvoyCounts(CallCounts):
         attempts, self._tally.attempts = self._tally.attempts, {}
         return dict(attempts)
 
-    def _read(self) -> tuple[dict[str, statistics.Responses], statistics.Hosts]:
+    def _read(self) -> tuple[dict[str, statistics.Responses], str]:
         """Return the statistics that have grown, and the hosts of the clusters among them."""
         if (pid := self.pid) not in (None, self._read_pid):
             self._read_pid, self._totals, self._tally = pid, {}, ProxyTally(*self._own)
@@ -92,7 +113,7 @@ class EnvoyCounts(CallCounts):
             time.sleep(_MERGE_S)  # noqa: TID251 - never on the loop's thread
             totals = statistics.read_totals(get(statistics.STATISTICS_PATH))
             clusters = routes_by_cluster(grown := statistics.growth(self._totals, totals))
-            hosts = statistics.read_hosts(get(statistics.hosts_path(clusters))) if clusters else {}
+            hosts = get(statistics.hosts_path(clusters)) if clusters else ""
         self._totals = totals
         return grown, hosts
 
@@ -125,7 +146,7 @@ class ProxyReporter:
 
     def state(self) -> GovernorState:
         """Return no breakers or limits, since Envoy holds them."""
-        return GovernorState((), (), (), (), ())
+        return GovernorState((), (), (), (), (), self._counts.standing)
 
     def loads(self) -> Mapping[str, float]:
         """Return no loads."""
@@ -156,10 +177,17 @@ class ProxyReporter:
                     told = wanted
             await asyncio.sleep(_TICK_S)
 
-    def handler(self) -> grpc.GenericRpcHandler:
-        """Return the gRPC service that receives Envoy's spans."""
+    def handlers(self) -> list[grpc.GenericRpcHandler]:
+        """Return the gRPC services that receive Envoy's spans and abandoned requests."""
 
-        async def export(body: bytes, _: object) -> bytes:
+        async def export_logs(body: bytes, _: object) -> bytes:
+            for resource in ExportLogsServiceRequest.FromString(body).resource_logs:
+                for line in (each for scope in resource.scope_logs for each in scope.log_records):
+                    if request := statistics.read_abandoned(line.body.string_value):
+                        self._counts.add_abandoned(request)
+            return b""
+
+        async def export_spans(body: bytes, _: object) -> bytes:
             if self._room_bytes > 0:
                 self._room_bytes -= len(body)
                 self._add_spans(ExportTraceServiceRequest.FromString(body))
@@ -168,8 +196,12 @@ class ProxyReporter:
                 self._context.announce("some spans are dropped: there are over 1,000 a second")
             return b""
 
-        method: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(export)
-        return grpc.method_handlers_generic_handler(_TRACE_SERVICE, {"Export": method})
+        return [
+            grpc.method_handlers_generic_handler(
+                service, {"Export": grpc.unary_unary_rpc_method_handler(export)}
+            )
+            for service, export in ((_TRACE_SERVICE, export_spans), (_LOGS_SERVICE, export_logs))
+        ]
 
     def _add_spans(self, request: ExportTraceServiceRequest) -> None:
         if (sink := self._counts.span_sink) is None:

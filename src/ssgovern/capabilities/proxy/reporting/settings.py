@@ -44,12 +44,33 @@ _CONTINUING: Resource = {
 """Envoy samples only if both it and the caller want to. This header leaves it to the caller."""
 
 
+def _abandoned_log(listener: str) -> Resource:
+    """Return the log of the requests without an answer, which Envoy's statistics leave out."""
+    no_status = {"op": "EQ", "value": {"default_value": 0, "runtime_key": "ssg.no_status"}}
+    line = f"{listener} %DURATION% %UPSTREAM_CLUSTER% %UPSTREAM_HOST% %REQ({ENTRY_HEADER})%"
+    settings = extension(
+        "access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig",
+        common_config={
+            "log_name": "abandoned",
+            "transport_api_version": "V3",
+            "grpc_service": {"envoy_grpc": {"cluster_name": AGENT_CLUSTER}},
+            "buffer_flush_interval": "0.25s",
+        },
+        disable_builtin_labels=True,
+        body={"string_value": line},
+    )
+    only = {"status_code_filter": {"comparison": no_status}}
+    return {"name": "abandoned", "filter": only, "typed_config": settings}
+
+
 def traced(listener: Resource) -> Resource:
-    """Return an HTTP listener that sends its spans to the agent."""
+    """Return an HTTP listener that sends its spans and its abandoned requests to the agent."""
     [chain] = listener["filter_chains"]
     [http] = chain["filters"]
     settings, early = {**http["typed_config"], **_TRACING}, "early_header_mutation_extensions"
     settings[early] = [*settings.get(early, ()), _CONTINUING]
+    log = _abandoned_log(settings["stat_prefix"])
+    settings["access_log"] = [*settings.get("access_log", ()), log]
     http = {**http, "typed_config": settings}
     return {**listener, "filter_chains": [{**chain, "filters": [http]}]}
 

@@ -7,11 +7,12 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from math import floor, log2
-from urllib.parse import urlencode
+from typing import NamedTuple
+from urllib.parse import unquote, urlencode
 
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 
-_WANTED = r"^(vhost\.|http\.(gateway|inbound)\.).*stream_rq_([1-5]xx|retry|time)$"
+_WANTED = r"^(vhost\.|http\.(gateway|inbound)\.).*stream_rq_([1-5]xx|retry|time|total)$"
 STATISTICS_PATH = f"/stats?usedonly&histogram_buckets=detailed&{urlencode({'filter': _WANTED})}"
 MERGE_PATH = "/stats?type=TextReadouts&usedonly&filter=^$"
 """Any request for statistics makes Envoy merge its workers' histograms, but after answering."""
@@ -23,6 +24,7 @@ Hosts = dict[str, Counter[tuple[str, bool]]]
 
 _STATISTIC = re.compile(r"^(\S+)\.(?:up|down)stream_rq_(\w+):\s+(?:totals=)?(.*)", re.MULTILINE)
 _BUCKET = re.compile(r"([\d.e+]+),([\d.e+-]+):(\d+)")
+_EJECTED = re.compile(r"^([^:\n]+)::(\S+)::health_flags::\S*failed_outlier_check", re.MULTILINE)
 _HOST = re.compile(r"::rq_(error|success)::([1-9]\d*)$", re.MULTILINE)
 
 
@@ -32,8 +34,33 @@ class Responses:
 
     classes: Counter[int] = field(default_factory=Counter)
     retried: int = 0
+    sent: int = 0
+    """The attempts that began."""
     cells: Counter[int] = field(default_factory=Counter)
     """The durations of all classes together, without the requests that got no whole response."""
+
+
+class Abandoned(NamedTuple):
+    """A kind of request whose caller left before the answer began. `-` stands for none."""
+
+    listener: str
+    cell: int
+    cluster: str
+    address: str
+    entry: str
+
+
+def read_abandoned(line: str) -> Abandoned | None:
+    """Read a line of the log that `settings` defines; None if the request reached no instance."""
+    listener, took_ms, cluster, address, entry = line.split(" ", 4)
+    if address == "-" or not took_ms.isdecimal():
+        return None
+    return Abandoned(listener, cell_of(int(took_ms) + 0.5), cluster, address, unquote(entry))
+
+
+def read_ejected(text: str) -> list[tuple[str, str]]:
+    """Return the cluster and the address of each ejected host, from the text of `read_hosts`."""
+    return _EJECTED.findall(text) if "failed_outlier_check" in text else []
 
 
 def cell_of(milliseconds: float) -> int:
@@ -77,6 +104,8 @@ def growth(last: Totals, totals: Totals) -> dict[str, Responses]:
         more = int(value) - int(before) if int(value) > int(before) else int(value)
         if name == "retry":
             responses.retried = more
+        elif name == "total":
+            responses.sent = more
         else:
             responses.classes[int(name[0])] = more
     return grown

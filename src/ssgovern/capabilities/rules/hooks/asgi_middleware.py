@@ -39,6 +39,8 @@ _BODIES = frozenset(
         "websocket.http.response.body",
     }
 )
+_DISCONNECTS = ("ClientDisconnect", "ClientDisconnected")
+"""The errors by which Starlette and servers report that the caller has left."""
 _HANDSHAKES = {"websocket.accept": 101, "websocket.close": 403}
 
 
@@ -128,7 +130,7 @@ async def serve(
             await _refuse(admission.refusal, scope, receive, request.send)
     except Exception as error:
         note_raised(error)
-        request.end(500)
+        request.end(request.status if type(error).__name__ in _DISCONNECTS else 500)
         raise
     finally:
         if not request.is_ended:

@@ -11,6 +11,7 @@ import asyncio
 import inspect
 import logging
 import os
+import sys
 import threading
 import time
 from collections.abc import Mapping
@@ -90,7 +91,9 @@ class AsyncAttempts:
                 await asyncio.sleep(pause_s)
                 call.retry()
         finally:
-            if not is_handed_over:
+            if is_handed_over:
+                call.streams()
+            else:
                 call.end()
 
         function = fallback_named(call.refusal.fallback)
@@ -176,7 +179,9 @@ class BlockingAttempts:
                 time.sleep(pause_s)
                 call.retry()
         finally:
-            if not is_handed_over:
+            if is_handed_over:
+                call.streams()
+            else:
                 call.end()
 
         function = fallback_named(call.refusal.fallback)
@@ -250,4 +255,6 @@ def _refuse(exchange: Exchange[Response], refusal: CallRefusal) -> Response:
 
 def _count_external(exchange: Exchange[Response], began_s: float) -> None:
     seconds = time.monotonic() - began_s
-    exchange.target.count_external(exchange.method, exchange.status or 0, seconds)
+    is_cancelled = not isinstance(sys.exception(), Exception | None)
+    status = exchange.status or (None if is_cancelled else 0)
+    exchange.target.count_external(exchange.method, status, seconds)

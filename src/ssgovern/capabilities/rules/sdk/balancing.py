@@ -50,6 +50,7 @@ class Upstream:
         "port",
         "rests_until_s",
         "since_s",
+        "streams",
     )
 
     def __init__(self, instance: Instance, since_s: float, *, is_outside: bool = False) -> None:
@@ -57,6 +58,8 @@ class Upstream:
         self.is_outside = is_outside
         """Whether this stands for the host that the request names, and has no address."""
         self.in_flight = 0
+        self.streams = 0
+        """The calls in flight whose answer has begun."""
         self.distrust = 0
         """Counts down from `REFUSAL_MEMORY` after each refused or failed attempt."""
         self.rests_until_s = -inf

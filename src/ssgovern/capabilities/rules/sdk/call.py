@@ -28,7 +28,9 @@ from ssgovern.capabilities.rules.sdk.breaking import (
 )
 from ssgovern.capabilities.rules.sdk.context import CURRENT, TraceParent
 from ssgovern.capabilities.rules.sdk.counts import (
+    ABANDONED,
     CALLER_SIDE,
+    CLOSED_STATUS,
     NO_ANSWER,
     REFUSED,
     RETRIED_SIDE,
@@ -153,9 +155,11 @@ class GovernedCall(LimitedRequest):
         "_stalled",
         "_started_s",
         "_status",
+        "_streaming_from",
         "_target",
         "_traceparent",
         "_tried",
+        "_unanswered_class",
         "_version",
         "_waits_s",
         "mirror",
@@ -186,6 +190,8 @@ class GovernedCall(LimitedRequest):
     """
     _stalled: RoutePlan | None
     """While the call waits out an injected delay, the route that injected it; otherwise None."""
+    _streaming_from: Upstream | None
+    """The instance whose answer is still arriving after `streams`."""
     _tried: tuple[str, ...]
     """The instances of earlier attempts."""
     _parent: TraceParent | None
@@ -209,12 +215,13 @@ class GovernedCall(LimitedRequest):
         self._taken = []
         self._tried = self._permits = ()
         self._status = 0
+        self._unanswered_class = NO_ANSWER
         self._retry_after_s = 0.0
         self._error = self._version = self._traceparent = ""
         self._is_ended = self._is_loading = self._has_rare_headers = False
         self._is_traced_elsewhere = False
         self.ticket = self.refusal = self.mirror = self.timeout_s = self._waits_s = None
-        self._circuit = self._stalled = None
+        self._circuit = self._stalled = self._streaming_from = None
 
         self._context = context = CURRENT.get()
         # A block may be the commit of work that was already done, so it runs however late it is.
@@ -568,11 +575,23 @@ class GovernedCall(LimitedRequest):
         Callers bound their calls with `asyncio.timeout` and the like, so an attempt that had
         already taken clearly longer than usual counts as timed out.
         """
+        self._unanswered_class = ABANDONED
         usual_s = self._target.usual_s
         took_s = self._runtime.clock() - self._attempt_s
         if took_s >= max(HUNG_S_MIN, usual_s + min(usual_s, FAIR_ATTEMPT_S)):
             self._replayable = False
             self._on_outcome(0, "timeout")
+
+    def streams(self) -> None:
+        """Report that the answer has begun, and that the call lasts until its end."""
+        with self._runtime.lock:
+            if not self._is_ended:
+                self._streaming_from = self.upstream
+                self.upstream.streams += 1
+
+    def closed(self) -> None:
+        """Report that the caller closed a stream that has no status yet, which is no failure."""
+        self._unanswered_class = STATUS_CLASSES[CLOSED_STATUS]
 
     def failed(self, error: AttemptError) -> float | None:
         """Report an attempt that got no response. The result is the same as for `answered`.
@@ -619,6 +638,8 @@ class GovernedCall(LimitedRequest):
                 return
             self._is_ended = True
             now_s = runtime.clock()
+            if self._streaming_from is not None:
+                self._streaming_from.streams -= 1
             if self._is_loading:
                 self._count_attempt(now_s)
             if self._status and self._is_loading:
@@ -656,7 +677,9 @@ class GovernedCall(LimitedRequest):
             self._settle_breakers(0, "cancelled", now_s)
         for circuit, permit in self._permits:
             circuit.abandon(permit)
-        if self.refusal is None or self.refusal.kind in ("deadline", "empty"):
+        if self.refusal is None:
+            return self._unanswered_class
+        if self.refusal.kind in ("deadline", "empty"):
             return NO_ANSWER
         return SWITCHED if self.refusal.kind == "switch" else REFUSED
 
@@ -839,7 +862,7 @@ class GovernedCall(LimitedRequest):
         )
 
     def _count_attempt(self, now_s: float) -> None:
-        outcome_class = STATUS_CLASSES.get(self._status, NO_ANSWER)
+        outcome_class = STATUS_CLASSES.get(self._status, self._unanswered_class)
         key = self._facts.caller, self._target.name, self.upstream.id, self._version, outcome_class
         self._runtime.counts.add_attempt(key, now_s - self._attempt_s)
 
@@ -854,7 +877,7 @@ class GovernedCall(LimitedRequest):
             key,
             traceparent,
             getattr(self, "upstream", None),
-            self._status,
+            self._status or (CLOSED_STATUS if key[4] == STATUS_CLASSES[CLOSED_STATUS] else 0),
             self._error,
             self.refusal,
             len(self._tried),

@@ -26,11 +26,15 @@ RETRIED_SIDE = 3
 NO_ANSWER = 0
 REFUSED = 6
 SWITCHED = 7
+ABANDONED = 8
 """Extra status classes. The ordinary classes, 1 to 5, stand for the HTTP statuses 1xx to 5xx.
 
-`NO_ANSWER` means an error or a cancellation. `SWITCHED` means that a switch answered the call.
-`REFUSED` means that a rule other than a switch refused or answered it.
+`NO_ANSWER` means an error or a time-out, and `ABANDONED` that the caller left before the answer
+began. `SWITCHED` means that a switch answered the call. `REFUSED` means that a rule other than a
+switch refused or answered it.
 """
+CLOSED_STATUS = 499
+"""The status of a gRPC stream that its caller has closed."""
 STATUS_CLASSES = {status: status // 100 for status in range(100, 600)}
 
 OTHER = "{other}"
@@ -168,7 +172,7 @@ class CallCounts:
         """Return the reason for reporting a call's span, or "" if the span is not reported."""
         if is_sampled:
             return "sampled"
-        if key[4] in (NO_ANSWER, 5):
+        if key[4] in (NO_ANSWER, ABANDONED, 5):
             return "error"
         return "slow" if duration_s > self._slow_s.get(key, SLOW_DEFAULT_S) else ""
 

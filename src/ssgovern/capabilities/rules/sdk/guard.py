@@ -18,8 +18,8 @@ from ssgovern.capabilities.rules.sdk.context import (
     read_labels,
 )
 from ssgovern.capabilities.rules.sdk.counts import (
+    ABANDONED,
     CALLEE_SIDE,
-    NO_ANSWER,
     OTHER,
     REFUSED,
     STATUS_CLASSES,
@@ -145,7 +145,7 @@ class Admission(LimitedRequest):
         return f"<Admission {self._guard.name} refusal={self.refusal} ticket={self.ticket}>"
 
     def end(self, status: int, route: str = "") -> None:
-        """End the request and count it. Status 0 means that it got no answer.
+        """End the request and count it. Status 0 means that it was cancelled unanswered.
 
         Calling this method again does nothing.
         """
@@ -159,7 +159,7 @@ class Admission(LimitedRequest):
             guard.name,
             route,
             facts.method,
-            STATUS_CLASSES.get(status, NO_ANSWER) if self.refusal is None else REFUSED,
+            STATUS_CLASSES.get(status, ABANDONED) if self.refusal is None else REFUSED,
             facts.lane,
             guard.version,
             CALLEE_SIDE,

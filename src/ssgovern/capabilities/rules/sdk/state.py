@@ -59,6 +59,19 @@ class LimitUsage:
 
 
 @dataclass(frozen=True, slots=True)
+class CalledInstance:
+    """An instance that this process has ejected, or whose answers it waits for."""
+
+    service: str
+    instance: str
+    version: str
+    is_ejected: bool
+    """False once it is due for a probe, since an idle caller would never send one."""
+    waiting: int
+    """The calls whose answer has not begun."""
+
+
+@dataclass(frozen=True, slots=True)
 class GovernorState:
     """A snapshot of a governor: the services that it calls, its breakers and its limits."""
 
@@ -67,6 +80,7 @@ class GovernorState:
     open_breakers: tuple[OpenBreaker, ...]
     ejected: tuple[OpenBreaker, ...]
     limits: tuple[LimitUsage, ...]
+    called: tuple[CalledInstance, ...] = ()
 
 
 def loads_of(guards: Iterable[ServiceGuard]) -> dict[str, float]:
@@ -100,6 +114,15 @@ def state_of(
         for (rule_id, level), group in target.breakers.items()
         for key, circuit in group.opened.items()
     ]
+    shut = {(e.service, e.subject) for e in opened if e.level == "instance" and e.probe_in_s}
+    called = (
+        CalledInstance(target.name, each.id, each.instance.version, is_ejected, waiting)
+        for target in by_name
+        if not _is_host(target)
+        for each in target.upstreams.values()
+        for is_ejected, waiting in [((target.name, each.id) in shut, each.in_flight - each.streams)]
+        if is_ejected or waiting > 0
+    )
     subjects: list[CallTarget | ServiceGuard] = [*by_name, *guards]
     return GovernorState(
         services=tuple(target.name for target in by_name if not _is_host(target)),
@@ -117,4 +140,5 @@ def state_of(
             for subject in subjects
             for limit in subject.limits
         ),
+        called=tuple(called),
     )

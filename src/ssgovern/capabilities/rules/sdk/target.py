@@ -25,7 +25,7 @@ from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
 from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, SlidingCount
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT
-from ssgovern.capabilities.rules.sdk.counts import CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
+from ssgovern.capabilities.rules.sdk.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
 from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
 from ssgovern.capabilities.rules.sdk.names import NameForm
@@ -136,8 +136,8 @@ class CallTarget:
         """
         return GovernedCall(self, facts, route, timeout_s, idempotent, replayable)
 
-    def count_external(self, method: str, status: int, duration_s: float) -> None:
-        """Count a call to an external host; status 0 means that it got no answer."""
+    def count_external(self, method: str, status: int | None, duration_s: float) -> None:
+        """Count a call to an external host. Status 0 means no answer, and None a cancellation."""
         runtime, context = self.runtime, CURRENT.get()
         caller = (context.identity or runtime.identity).name
         key = (
@@ -145,7 +145,7 @@ class CallTarget:
             self.name,
             "",
             method,
-            STATUS_CLASSES.get(status, NO_ANSWER),
+            ABANDONED if status is None else STATUS_CLASSES.get(status, NO_ANSWER),
             context.lane,
             "",
             CALLER_SIDE,

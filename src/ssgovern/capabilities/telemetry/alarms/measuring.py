@@ -67,6 +67,7 @@ async def measure(
                 measurer = _IntervalMeasurer(ask, namespace, found[start_ms][namespace])
                 await measurer.add_calls([e for e in needed if e.metric in readings.OF_CALLS])
                 await measurer.add_samples(needed)
+                await measurer.add_logs([e for e in needed if e.metric == readings.ERROR_LOGS])
                 problems |= dict.fromkeys(measurer.problems)
             if any(each.metric == readings.STUCK for each in needed):
                 found[starts_ms[-1]][namespace].stuck = _by_service(await stuck(namespace))
@@ -130,6 +131,13 @@ class _IntervalMeasurer:
                         found[service, each.name].append(each)
             self._interval.calls[on, window_s] = dict(found)
         return self._interval.calls[on, window_s].values()
+
+    async def add_logs(self, needed: Collection[AlarmCondition]) -> None:
+        for window_s in {s for when in needed for s in (STEP_S, readings.windows_s(when)[0])}:
+            fields = {"sign": readings.ERROR_LOGS, "is_summed": True}
+            found = await self._query(queries.SignsQuery, 1000 * window_s, **fields)
+            if not found.missing:
+                self._interval.error_logs[window_s] = found.signs
 
     async def add_samples(self, needed: Collection[AlarmCondition]) -> None:
         wanted = {

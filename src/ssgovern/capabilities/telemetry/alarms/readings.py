@@ -14,7 +14,7 @@ from ssgovern.capabilities.rules.language.matching import compile_patterns
 from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.answers import CallFigures, SampleSeries
+from ssgovern.capabilities.telemetry.answers import CallFigures, SampleSeries, SignCount
 from ssgovern.capabilities.telemetry.quantities import QUANTITIES, Quantity, Readings, labels_of
 
 OF_CALLS = ("rate", "error-ratio", "p50", "p95", "p99", "refused-ratio", "open-breakers")
@@ -41,6 +41,7 @@ OF_RULES: Mapping[str, Sequence[str]] = {
 }
 STUCK = "stuck-transactions"
 LINK_AGE = "link-age"
+ERROR_LOGS = "error-logs"
 ADDS_UP = ("cpu", "load")
 """The metrics that measure work shared among instances, and so fall when instances are added."""
 
@@ -78,6 +79,8 @@ class IntervalData:
     calls: dict[tuple[str, int], dict[Subject, list[CallFigures]]] = field(default_factory=dict)
     """For each `on` and window in seconds, the calls as the callee and as its callers saw them."""
     of_rules: dict[str, list[SampleSeries]] = field(default_factory=dict)
+    error_logs: dict[int, list[SignCount]] = field(default_factory=dict)
+    """For each window in seconds, the error lines; absent unless all collectors answered."""
     processes: dict[Subject, SampleSender] = field(default_factory=dict)
     machines: dict[str, SampleSender] = field(default_factory=dict)
     placement: dict[str, Sequence[str]] = field(default_factory=dict)
@@ -121,6 +124,8 @@ def is_zero_if_absent(when: AlarmCondition, interval: IntervalData) -> bool:
         return interval.stuck is not None
     if when.metric == LINK_AGE:
         return interval.link_ages_s is not None
+    if when.metric == ERROR_LOGS:
+        return {STEP_S, windows_s(when)[0]} <= interval.error_logs.keys()
     # Versions and instances are retired on purpose.
     return when.metric == "rate" and when.on in ("service", "route") and interval.is_complete
 
@@ -149,11 +154,26 @@ def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmRea
     }
     if when.metric in of_nodes:
         return {(k, ""): AlarmReading(n, n) for k, n in (of_nodes[when.metric] or {}).items()}
-    if (quantity := quantity_of(when)) is None:
+    if when.metric == ERROR_LOGS:
+        found = _of_error_logs(when, interval) if is_zero_if_absent(when, interval) else {}
+    elif (quantity := quantity_of(when)) is None:
         found = _of_calls(when, interval)
     else:
         found = (_of_machines if is_of_machines(when) else _of_processes)(when, interval, quantity)
     return {subject: each for subject, each in found.items() if selects(when, subject[1])}
+
+
+def _of_error_logs(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
+    def a_minute(window_s: int) -> dict[Subject, float]:
+        lines: dict[Subject, float] = defaultdict(float)
+        for each in interval.error_logs[window_s]:
+            part = {"version": each.version, "instance": each.instance}.get(when.on)
+            if part != "":
+                lines[each.service, part or ""] += each.times * 60 / window_s
+        return lines
+
+    newest, lines = a_minute(STEP_S), a_minute(windows_s(when)[0])
+    return {each: AlarmReading(value, newest[each]) for each, value in lines.items()}
 
 
 def _of_calls(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:

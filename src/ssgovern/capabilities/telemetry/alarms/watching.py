@@ -254,8 +254,8 @@ def watched_rules(
 
 
 def _lack(when: AlarmCondition) -> str:
-    if when.metric == readings.STUCK:
-        # No reading means that nothing is stuck. A failed query is reported on its own.
+    if when.metric in (readings.STUCK, readings.ERROR_LOGS):
+        # No reading means that there is none. A failed query is reported on its own.
         return ""
     if when.metric not in readings.OF_CALLS:
         return f"nothing to measure: nobody reports {when.metric}"

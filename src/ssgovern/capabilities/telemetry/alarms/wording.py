@@ -35,6 +35,7 @@ _WORDS = {
     "error-ratio": "错误率",
     "refused-ratio": "拒绝率",
     "instances": "可用实例数",
+    "error-logs": "每分钟错误日志数",
     "open-breakers": "熔断数",
     "stuck-transactions": "卡住的事务数",
     "link-age": "距上次站点同步",

@@ -22,7 +22,13 @@ from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
 from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, read_partial
 from ssgovern.capabilities.telemetry.collector.writer import TelemetryWriter
 from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, AnswerBytes, post
-from ssgovern.capabilities.telemetry.queries import QUERIES, Question, TelemetryQuery, TotalsQuery
+from ssgovern.capabilities.telemetry.queries import (
+    NO_SUCH_QUERY,
+    QUERIES,
+    Question,
+    TelemetryQuery,
+    TotalsQuery,
+)
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -166,7 +172,7 @@ def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
     try:
         question = Question.model_validate_json(body)
         if question.kind not in QUERIES:
-            raise UnsupportedTypeError(f"this collector has no query {question.kind!r}: upgrade it")
+            raise UnsupportedTypeError(f"{NO_SUCH_QUERY} {question.kind!r}: upgrade it")
         return QUERIES[question.kind].model_validate(question.query), question
     except ValidationError as error:
         name = ".".join(map(str, error.errors()[0]["loc"]))[:100] or "body"

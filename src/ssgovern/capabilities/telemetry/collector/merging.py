@@ -34,6 +34,8 @@ def merged(
         first_s = min((p.first_call_s for p in partials if p.first_call_s is not None), default=0)
         range_s = max(since_ms / 1000, first_s), min(until_ms, now_ms) / 1000
         fields = _of_calls(query, call_answers.MergedCalls(tallies, *range_s, step_s, query.cells))
+    elif isinstance(query, queries.SignsQuery):
+        fields = {"signs": [each for partial in partials for each in partial.signs]}
     elif isinstance(query, queries.SamplesQuery):
         fields = _of_samples(
             query, [each for partial in partials for each in partial.samples], step_s

@@ -15,6 +15,7 @@ from ssgovern.capabilities.telemetry.answers import (
     CollectorState,
     LogLine,
     MissingCollector,
+    SignCount,
     SpanSummary,
     TraceSpan,
 )
@@ -29,6 +30,7 @@ from ssgovern.capabilities.telemetry.store.count_reads import (
     read_first_call_s,
     read_losses,
     read_samples,
+    read_signs,
 )
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.capabilities.telemetry.store.levels import ReadPlan
@@ -51,6 +53,7 @@ class PartialAnswer(BaseModel):
     calls: list[CallTally] = []
     first_call_s: int | None = None
     """The time of the earliest call that this collector has ever stored."""
+    signs: list[SignCount] = []
     samples: list[SampleTally] = []
     hits: list[SpanSummary] = []
     spans: list[TraceSpan] = []
@@ -98,6 +101,8 @@ def _read(
             plan, partial.calls = read_calls(counts, scope, query)
             partial.first_call_s = read_first_call_s(counts)
             _widen(partial, plan)
+        case queries.SignsQuery():
+            partial.signs = read_signs(counts, scope, query)
         case queries.SamplesQuery():
             plan, partial.samples = read_samples(counts, scope, query)
             _widen(partial, plan)

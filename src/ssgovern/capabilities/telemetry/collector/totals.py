@@ -19,6 +19,7 @@ from ssgovern.capabilities.telemetry.answers import CallTotal, TelemetryLoss
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CELL_MAX,
     CELL_MIN,
+    FAILED_CLASSES,
     OTHER,
     CallView,
     LossName,
@@ -84,7 +85,7 @@ class RunningTotals:
                         buckets[bucket] += count
                         seconds += each_s * count
                     series.used_s, series.seconds = now_s, series.seconds + seconds
-                    if status_class in (0, 5):
+                    if status_class in FAILED_CLASSES:
                         series.errors += sum(histogram.values())
         for batch in batches:
             self.lose(batch.losses)

@@ -14,6 +14,7 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
     CALLEES_FIRST,
     CALLERS_FIRST,
     NEARLY_ALL,
+    calls_in,
     grouped,
     one_view,
 )
@@ -22,6 +23,7 @@ from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
 _WINDOWS = ((0,), (-1, 0), (0, 1), (-1, 0, 1))
+_SPANS = CallView.CALLEE_SPANS
 _Counts = Mapping[tuple[int, int], int]
 """Numbers of calls by view and step."""
 
@@ -43,6 +45,7 @@ def _of_one_callee(
     is_by_instance = isinstance(query, EdgeQuery) and query.is_by_instance
     is_by_caller = isinstance(query, EdgeQuery) and bool(query.caller)
     order = CALLERS_FIRST if is_by_instance or is_by_caller else CALLEES_FIRST
+    is_by_version = is_by_instance or query.counts_retried
     views = [view for view in order if any(each.view == view for each in tallies)]
     calls, good, bad = (Counter[tuple[int, int]]() for _ in range(3))
     for each in tallies:
@@ -60,10 +63,54 @@ def _of_one_callee(
         if is_split and order is CALLEES_FIRST:
             # Failures that only callers see must not replace the callee's own latencies.
             of_good = _complete(good, step, views)
-        if is_split and (is_by_instance or query.counts_retried) and CallView.CALLER in views:
+        if is_split and is_by_version and CallView.CALLER in views:
             # A crashed canary reports nothing, and has too few calls to decide the view.
             of_bad = _complete(bad, step, (of_bad, CallView.CALLER))
-        yield from (each for each in some if each.view == (of_bad if each.errors else of_good))
+        chosen = [each for each in some if each.view == (of_bad if each.errors else of_good)]
+        if not is_split or _complete(bad, step, (of_bad, _SPANS)) == of_bad:
+            yield from chosen
+        elif not is_by_version and _complete(calls, step, (_SPANS, of_good)) == _SPANS:
+            yield from (each for each in some if each.view == _SPANS)
+        else:
+            by_group = getattr(query, "by", "") == "version"
+            yield from _with_failed_spans(chosen, some, by_group=by_group)
+
+
+def _with_failed_spans(
+    chosen: Sequence[CallTally], every: Sequence[CallTally], *, by_group: bool
+) -> Iterator[CallTally]:
+    """Replace good calls by the failures that only the callee's spans show, as with status 200."""
+
+    def version_of(tally: CallTally) -> str:
+        return tally.group if by_group else tally.version
+
+    spans = grouped((each for each in every if each.view == _SPANS and each.errors), version_of)
+    others = grouped(chosen, version_of)
+    for version in others | spans:
+        some, failed_spans = others.get(version, []), spans.get(version, [])
+        good, bad = ([each for each in some if bool(each.errors) is kind] for kind in (False, True))
+        hidden = max(0, calls_in(failed_spans) - calls_in(bad))
+        # The good calls that spans have counted include no failed ones.
+        doubled = hidden if any(each.view != _SPANS for each in good) else 0
+        yield from (
+            *bad,
+            *_thinned(failed_spans, hidden),
+            *_thinned(good, calls_in(good) - doubled),
+        )
+
+
+def _thinned(tallies: Sequence[CallTally], calls: int) -> Iterator[CallTally]:
+    """Scale tallies down to a number of calls."""
+    whole, reached = calls_in(tallies), 0
+    for tally in tallies if calls > 0 else ():
+        cells: dict[int, int] = {}
+        for cell, count in zip(tally.cells, tally.counts, strict=True):
+            if part := (reached + count) * calls // whole - reached * calls // whole:
+                cells[cell] = part
+            reached += count
+        if cells:
+            errors = sum(cells.values()) if tally.errors else 0
+            yield tally._replace(errors=errors, cells=[*cells], counts=[*cells.values()])
 
 
 def _complete(counts: _Counts, step: int, views: Sequence[int]) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import struct
 from collections import Counter
 from collections.abc import Callable
@@ -13,6 +14,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
+from ssgovern.capabilities.telemetry.answers import Sign
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
@@ -25,6 +27,9 @@ They stand for durations of about a microsecond, and of about a day and a half.
 """
 DURATION_US_MAX = 86_400_000_000
 OTHER = "(other)"
+FAILED_CLASSES = (0, 5)
+"""The status classes of failed calls: no answer, and 5xx or whatever counts as one."""
+_PID = re.compile(r"#[0-9]+\Z")
 
 TRACE_ID = struct.Struct(">qq")
 SPAN_ID = struct.Struct(">q")
@@ -65,6 +70,11 @@ class Emitter(NamedTuple):
     def id(self) -> int:
         """A hash of all fields."""
         return hashed(repr(self).encode())
+
+    @property
+    def served_as(self) -> str:
+        """Its instance. The workers of a server are one, which is all that callers can tell."""
+        return _PID.sub("", self.instance)
 
 
 class CallName(NamedTuple):
@@ -117,6 +127,8 @@ CallKey = tuple[str, str, str, str, str, int, str, str, int]
 """The fields of a `CallName`."""
 AttemptName = tuple[str, str, str, str, bool, int]
 """Namespace, callee, its instance and version, whether the attempts failed, and the view."""
+SignKey = tuple[int, str, str, str, str, Sign, int]
+"""Interval start in seconds, namespace, service, its instance and version, the sign, the view."""
 CallHistogram = dict[tuple[int, int], int]
 """The number of calls for each pair of interval start (in seconds) and latency bucket."""
 
@@ -146,6 +158,7 @@ class TelemetryBatch:
     retried: dict[CallKey, CallHistogram] = field(default_factory=dict)
     attempts: dict[AttemptName, CallHistogram] = field(default_factory=dict)
     """The calls and retried attempts again, by the instance that received them."""
+    signs: Counter[SignKey] = field(default_factory=Counter)
     samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
     """The samples, as (name, time in milliseconds, value, whether the value is a running total)."""
     losses: Counter[LossName] = field(default_factory=Counter)
@@ -162,6 +175,7 @@ class TelemetryBatch:
             + len(self.logs)
             + sum(map(len, self.calls.values()))
             + len(self.samples)
+            + len(self.signs)
         )
 
     @property
@@ -236,11 +250,23 @@ class TelemetryBatch:
     def add_attempts(self, name: CallKey, instance: str, histogram: CallHistogram) -> None:
         """Count calls against the instance of their callee. `histogram` is not kept."""
         namespace, _, callee, _, _, status_class, _, version, view = name
-        key = namespace, callee, instance, version, status_class in (0, 5), view
+        key = namespace, callee, instance, version, status_class in FAILED_CLASSES, view
+        if status_class == 4:
+            self.add_signs((namespace, callee, instance, version, "4xx", view), histogram)
         if (earlier := self.attempts.get(key)) is None:
             self.attempts[key] = histogram.copy()
         else:
             add_histogram(earlier, histogram)
+
+    def add_signs(self, name: tuple[str, str, str, str, Sign, int], calls: CallHistogram) -> None:
+        """Count each call of a histogram as a sign. `name` is a `SignKey` without its time."""
+        for (time_s, _), count in calls.items():
+            self.signs[time_s, *name] += count
+
+    def add_own_signs(self, emitter: Emitter, sign: Sign, view: int, calls: CallHistogram) -> None:
+        """Like `add_signs`, for a sign of the process that sent it."""
+        own = emitter.namespace, emitter.service, emitter.served_as, emitter.version
+        self.add_signs((*own, sign, view), calls)
 
     def note_emitter(self, emitter: Emitter) -> int:
         """Return the id by which rows refer to an emitter."""

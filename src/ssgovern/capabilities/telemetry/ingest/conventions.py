@@ -36,7 +36,7 @@ _RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code")
 _URL = ("url.full", "http.url")
 INCOMING_KEYS = (
     *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_CLUSTER),
-    *("rpc.service", "rpc.method", "ssg.lane"),
+    *("rpc.service", "rpc.method", "ssg.lane", "error.type"),
 )
 OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_DATABASE, _BROKER, _TASK, *_MESSAGING, *_HOST, *_PORT)
 """The span attributes that `call_of` reads.
@@ -58,6 +58,11 @@ _RPC_CLIENT_FAULTS = (
     *("7", "PERMISSION_DENIED", "8", "RESOURCE_EXHAUSTED", "9", "FAILED_PRECONDITION"),
     *("10", "ABORTED", "11", "OUT_OF_RANGE", "16", "UNAUTHENTICATED"),
 )
+_LEFT = re.compile(
+    "ClientAbort|AsyncRequestNotUsable|AbortedException|EofException|ClientDisconnect|BrokenPipe"
+    "|Cancell?ed|Cancellation|AbortError|GeneratorExit"
+).search
+"""Finds, in `error.type`, the errors by which libraries report that the caller has left."""
 _NESTED = ("array_value", "kvlist_value")
 """The kinds of nested attribute values, which are skipped.
 
@@ -81,6 +86,15 @@ class SpanCall(NamedTuple):
     is_database: bool
     is_wait: bool
     """Whether a consumer's span would cover its wait for messages, not its work on them."""
+    has_caller_left: bool
+
+    def outcome_class(self, *, failed: bool, is_incoming: bool) -> int:
+        """Return the status class under which the call counts. `failed` is the span's status."""
+        if not self.status_class:
+            return (5 if is_incoming else 0) if failed else 2
+        # A client's span fails with every 4xx, and a stream's when its reader leaves.
+        is_hidden = failed and self.status_class < 4 and not self.has_caller_left
+        return 5 if is_hidden else self.status_class
 
 
 def call_of(naming: bytes) -> SpanCall:
@@ -117,6 +131,7 @@ def _call_of(naming: bytes) -> SpanCall:
         "" if cluster.startswith("inbound|") else service_name(cluster),
         bool(system),
         first(_MESSAGING) in _WAITS,
+        bool(_LEFT(first(("error.type",)))),
     )
 
 

@@ -19,6 +19,7 @@ from ssgovern.capabilities.telemetry.ingest.attributes import (
     texts_of,
 )
 from ssgovern.capabilities.telemetry.ingest.batch import (
+    INTERVAL_S,
     SPAN_ID,
     TRACE_ID,
     Emitter,
@@ -48,11 +49,14 @@ class LogFields(NamedTuple):
     attributes: Mapping[str, str]
 
 
-def add_log(batch: TelemetryBatch, emitter_id: int, first_id: int, log: LogFields) -> None:
+def add_log(
+    batch: TelemetryBatch, emitter_id: int, first_id: int, log: LogFields, *, in_lane: bool = False
+) -> None:
     """Add a record. Its id is `first_id` plus its position in the request.
 
     A repeated request must give the same `first_id`, so that queries show the record only once.
-    Records with the same time are shown in the order of their ids.
+    Records with the same time are shown in the order of their ids. `in_lane` is set if the whole
+    process is in a lane.
     """
     emitter: Emitter = batch.emitters[emitter_id]
     whole, given = log_text.without_colours(log.body), log.attributes
@@ -64,9 +68,15 @@ def add_log(batch: TelemetryBatch, emitter_id: int, first_id: int, log: LogField
         attributes = log_text.exception_in(log_text.without_colours(stack)) | attributes
     severity = min(max(log.severity, 0), 24) or _severity_in(body, attributes)
     hi, lo = TRACE_ID.unpack(log.trace_id) if len(log.trace_id) == 16 else (0, 0)
+    time_us = batch.time_us(emitter, "logs", log.time_us)
+    if severity >= SEVERITIES["error"]:
+        line = {(time_us // (INTERVAL_S * 1_000_000) * INTERVAL_S, 0): 1}
+        batch.add_own_signs(emitter, "error-logs", 0, line)
+        if in_lane:
+            batch.add_own_signs(emitter, "in-lane", 0, line)
     batch.logs.append(
         (
-            batch.time_us(emitter, "logs", log.time_us),
+            time_us,
             hi,
             lo,
             SPAN_ID.unpack(log.span_id)[0] if len(log.span_id) == 8 else 0,
@@ -130,7 +140,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
             )
             # Where two requests share a time, the end of one precedes the start of the other.
             rank = 1 + (time_us == first_us) - (time_us == last_us)
-            add_log(batch, emitter_id, rank << 60 | request_hash, fields)
+            add_log(batch, emitter_id, rank << 60 | request_hash, fields, in_lane=bool(lane))
     if is_timed:
         # Only a retry repeats the same lines with the same times.
         batch.receipt = digest[:16], 0

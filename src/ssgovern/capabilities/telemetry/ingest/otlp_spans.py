@@ -18,6 +18,7 @@ from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import cut_span, emitter_of
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CELL_MIN,
+    FAILED_CLASSES,
     CallHistogram,
     CallKey,
     CallView,
@@ -54,6 +55,11 @@ _THRESHOLD = re.compile(r"(?:^|,) *ot=(?:[^,]*;)?th:([0-9a-f]{1,14})(?:$|[;,])")
 """Finds, in a span's `tracestate`, the share of traces that its sampler rejects."""
 _WEIGHT_MAX = 1e6
 _SQL_VERBS = ("select", "insert", "update", "delete", "with", "begin", "commit", "rollback")
+_REDIS = ("redis", "valkey")
+_PROBE = re.compile(r"(?i)(client|hello|command)\b").match
+"""Finds the commands by which a driver learns what Redis supports. Their refusal is no failure."""
+_PROBING = ("client setinfo", "client maint_notifications", "hello")
+"""The names of such spans from the drivers that write commands in lower case."""
 _POLL = "recv"
 """The name of the empty span that Python's confluent-kafka instrumentation adds to each message."""
 _GO_HTTP = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
@@ -134,7 +140,8 @@ def _first_word(name: str) -> str:
     """Return the operation in the name of a database's span, which may be a whole statement."""
     word = next(iter(name.split(maxsplit=1)), "")
     # Other words may be the names of databases, tables or keys.
-    return word.upper() if word.isupper() or word.lower() in _SQL_VERBS else ""
+    is_operation = word.isupper() or word.lower() in _SQL_VERBS or name.lower().startswith(_PROBING)
+    return word.upper() if is_operation else ""
 
 
 class _EmitterSpans:
@@ -172,6 +179,8 @@ class _EmitterSpans:
         waits = []
         for traits, group in groups.items():
             kind, call = traits[0], call_of(traits[2])
+            if self._default_lane:
+                self._batch.add_own_signs(self._emitter, "in-lane", 0, group[3])
             # RabbitMQ pushes messages, so its consumers' spans cover work whatever they are called.
             is_pushed = kind == CONSUMER and call.peer == "rabbitmq"
             if kind in (CLIENT, CONSUMER) and call.is_wait and not is_pushed:
@@ -218,11 +227,11 @@ class _EmitterSpans:
 
     def _add_incoming(self, traits: CallTraits, group: SpanGroup, named_route: str = "") -> None:
         kind, failed, naming = traits
-        peer, _, route, method, status_class, lane, cluster, _, _ = call_of(naming)
+        peer, _, route, method, _, lane, cluster, *_ = call = call_of(naming)
         route = route or named_route
         numbers, _, _, histogram, joined = group
         own, lane, version = self._own, lane or self._default_lane, self._emitter.version
-        status_class = status_class or (5 if failed else 2)
+        status_class = call.outcome_class(failed=failed, is_incoming=True)
         name = own[0], peer, own[1], route, method, status_class, lane, version, _CALLEE
         if kind == SERVER:
             for parent in filter(None, joined):
@@ -264,7 +273,7 @@ class _EmitterSpans:
         named_route: str = "",
     ) -> None:
         _, failed, naming = traits
-        peer, address, route, method, status_class, lane, cluster, is_database, _ = call_of(naming)
+        peer, address, route, method, _, lane, cluster, is_database, *_ = call = call_of(naming)
         _, _, encodings, histogram, joined = group
         (namespace, service), lane = self._own, lane or self._default_lane
         if is_database and not route:
@@ -282,7 +291,11 @@ class _EmitterSpans:
             self._split_by_url(traits, encodings)
             return
         if peer:
-            status_class = status_class or (0 if failed else 2)
+            status_class = call.outcome_class(failed=failed, is_incoming=False)
+            if failed and peer.partition("@")[0] in _REDIS and _PROBE(route):
+                status_class = 4
+            if status_class in FAILED_CLASSES:
+                self._batch.add_own_signs(self._emitter, "dependencies", _CALLER, histogram)
             name = namespace, service, peer, route, method, status_class, lane, "", _CALLER
             self._batch.add_calls(name, histogram)
         self._store(traits, group, peer, route, lane)

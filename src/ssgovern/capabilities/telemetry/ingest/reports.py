@@ -6,19 +6,21 @@ calls, because the report itself contains the exact counts.
 
 from __future__ import annotations
 
-import re
+from collections.abc import Iterable
 
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from ssgovern.capabilities.rules.sdk import counts
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import Sign
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of, cut_span
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CELL_MAX,
     CELL_MIN,
     DURATION_US_MAX,
+    FAILED_CLASSES,
     INTERVAL_S,
     OTHER,
     SPAN_ID,
@@ -43,7 +45,6 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 _COUNT_MAX = 1 << 40
 """The highest count accepted: far above any real count, but low enough for sums to fit 64 bits."""
 _LOSSES = ("calls", "spans", "logs", "samples")
-_PID = re.compile(r"#[0-9]+\Z")
 
 
 def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
@@ -57,6 +58,7 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     items = len(report.spans) + len(report.logs) + len(report.samples) + len(report.losses)
     items += sum(len(each.cells) or 1 for each in (*report.calls, *report.retried))
     items += sum(len(each.cells) or 1 for each in report.attempts)
+    items += sum(len(each.cells) or 1 for each in (*report.ejected, *report.waiting))
     if not batch.admits(emitter, "requests", items):
         return
     batch.check_attributes(sum(len(each.attributes) for each in report.spans))
@@ -101,21 +103,34 @@ def _emitter_of(report: pb.TelemetryReport) -> Emitter:
 def _add_counts(
     report: pb.TelemetryReport, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
 ) -> None:
-    # The workers of a server are one instance, which is also all that its callers can tell.
-    own_instance = _PID.sub("", emitter.instance)
+    own_instance = emitter.served_as
     for calls in report.calls:
         view = CallView.CALLEE if calls.is_incoming else CallView.CALLER
         name, histogram = _name_of(calls, emitter, view), _histogram(calls, emitter, skew_ms, batch)
         if calls.is_incoming:
             batch.add_attempts(name, own_instance, histogram)
+        elif name.status_class in FAILED_CLASSES:
+            batch.add_own_signs(emitter, "dependencies", name.view, histogram)
         batch.add_calls(name, histogram)
     for calls in report.retried:
         name = _name_of(calls, emitter, CallView.RETRIED)
         batch.add_calls(name, _histogram(calls, emitter, skew_ms, batch))
     for calls in report.attempts:
         name = _name_of(calls, emitter, CallView.CALLER)
-        instance = OTHER if calls.instance == counts.OTHER else short(calls.instance)
-        batch.add_attempts(name, instance, _histogram(calls, emitter, skew_ms, batch))
+        batch.add_attempts(name, _instance_of(calls), _histogram(calls, emitter, skew_ms, batch))
+    standing: dict[Sign, Iterable[pb.ReportedCalls]] = {
+        "ejected": report.ejected,
+        "waiting": report.waiting,
+    }
+    for sign, some in standing.items():
+        for calls in some:
+            name = _name_of(calls, emitter, CallView.CALLER)
+            at = name.namespace, name.callee, _instance_of(calls), name.version
+            batch.add_signs((*at, sign, name.view), _histogram(calls, emitter, skew_ms, batch))
+
+
+def _instance_of(calls: pb.ReportedCalls) -> str:
+    return OTHER if calls.instance == counts.OTHER else short(calls.instance)
 
 
 def _name_of(calls: pb.ReportedCalls, emitter: Emitter, view: CallView) -> CallName:

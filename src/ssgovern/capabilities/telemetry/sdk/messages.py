@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.rules.sdk.counts import (
@@ -15,6 +15,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CallSeries,
     CallSpan,
 )
+from ssgovern.capabilities.rules.sdk.state import CalledInstance
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _SERVER, _CLIENT = 2, 3
@@ -31,7 +32,7 @@ class CallKind(NamedTuple):
     status_class: int
     lane: str
     version: str
-    part: Literal["calls", "retried", "attempts"] = "calls"
+    part: Literal["calls", "retried", "attempts", "ejected", "waiting"] = "calls"
     """The field of the report that holds it."""
     instance: str = ""
 
@@ -86,6 +87,19 @@ def kind_of_attempts(key: AttemptKey) -> CallKind:
     _, callee, instance, version, status_class = key
     is_incoming = False
     return CallKind(is_incoming, callee, "", "", status_class, "", version, "attempts", instance)
+
+
+def standing_of(
+    called: Iterable[CalledInstance], attempts: Iterable[AttemptKey]
+) -> Iterator[tuple[CallKind, dict[int, int]]]:
+    """Yield the instances that are ejected or end no attempt. Their counts have no duration."""
+    ending = {key[1:3] for key in attempts}
+    for each in called:
+        kind = kind_of_attempts(("", each.service, each.instance, each.version, NO_ANSWER))
+        if each.is_ejected:
+            yield kind._replace(part="ejected"), {0: 1}
+        if each.waiting > 0 and (each.service, each.instance) not in ending:
+            yield kind._replace(part="waiting"), {0: each.waiting}
 
 
 def add_calls(

@@ -25,6 +25,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.sdk.abandoned import AbandonedCalls
 from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
@@ -36,6 +37,7 @@ from ssgovern.capabilities.telemetry.sdk.messages import (
     encodable,
     kind_of,
     kind_of_attempts,
+    standing_of,
 )
 from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
@@ -89,6 +91,7 @@ class ReportSource:
         self._spans = BoundedInbox[CallSpan](limits.REPORT_INBOX_MAX)
         self._outboxes: dict[str, ReportOutbox] = {}
         self._rule_samplers: dict[str, RuleSampler] = {}
+        self._abandoned: dict[str, AbandonedCalls] = {}
         self._machine: MachineSampler | None = None
         self._machine_name = encodable(socket.gethostname())
         self._collected_s = now_s
@@ -213,11 +216,15 @@ class ReportSource:
                 tried.setdefault(service, []).append((kind_of_attempts(key), cells))
         for service, calls in by_service.items():
             outbox = self._outbox(service)
-            if histograms := [(kind_of(e), e.cells) for e in calls] + tried.get(service, []):
+            state = self.governor.state() if service == own else None
+            histograms = self._abandoned.setdefault(service, AbandonedCalls()).settled(
+                [(kind_of(each), each.cells) for each in calls] + tried.get(service, [])
+            )
+            histograms += standing_of(state.called if state else (), attempts)
+            if histograms:
                 outbox.add_calls(time_ms, histograms)
             if process is not None and self.settings.samples:
                 sampler = self._rule_samplers.setdefault(service, RuleSampler())
-                state = self.governor.state() if service == own else None
                 outbox.add_readings(time_ms, [*process, *sampler.read(calls, state, period_s)])
         if process is not None and own:
             self._outbox(own).add_readings(time_ms, self._read_machine(now_s))

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import queries
-from ssgovern.capabilities.telemetry.answers import TelemetryLoss
+from ssgovern.capabilities.telemetry.answers import SignCount, TelemetryLoss
+from ssgovern.capabilities.telemetry.ingest.batch import FAILED_CLASSES
 from ssgovern.capabilities.telemetry.store.counts import FIRST_CALL, NAME_USED_S, marks_of
 from ssgovern.capabilities.telemetry.store.database import (
     Conditions,
@@ -123,7 +124,7 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
     names.equal(lane=query.lane, version=query.version)
     if query.side:
         names.add("view in (1, 3, 5)" if query.side == "caller" else "view in (2, 4)")
-    caller, group, version, failed = "caller", "''", "''", "status_class in (0, 5)"
+    caller, group, version, failed = "caller", "''", "''", f"status_class in {FAILED_CLASSES}"
     ends: tuple[str, ...] = ("caller", "callee")
     if isinstance(query, queries.CallSeriesQuery | queries.BreakdownQuery):
         names.equal(callee=query.service, caller=query.caller, instance=query.instance)
@@ -143,6 +144,20 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
         f"{caller} as caller, callee, {group} as label, {version} as version,"
         f" if(view = 5, 1, view) as source, {failed} as failed"
     )
+
+
+def read_signs(database: Database, scope: QueryScope, query: queries.SignsQuery) -> list[SignCount]:
+    """Return the signs of the intervals that begin in a range."""
+    wanted = Conditions()
+    wanted.add("time_s >= ? and time_s < ?", scope.since_ms // 1000, -(-scope.until_ms // 1000))
+    wanted.within(scope, "service")
+    wanted.equal(service=query.service, sign=query.sign)
+    time_ms = f"{scope.since_ms}::bigint" if query.is_summed else "1000 * time_s"
+    sql = f"""
+        select {time_ms}, service, instance, version, sign, view, sum(n)::bigint
+        from signs where {wanted} group by all"""
+    with database.reading() as reader:
+        return [SignCount(*row) for row in fetch(reader, sql, wanted.values)]
 
 
 def read_first_call_s(database: Database) -> int | None:

@@ -1,4 +1,4 @@
-"""Writes histograms of calls, samples, losses and receipts to one DuckDB file.
+"""Writes histograms of calls, signs, samples, losses and receipts to one DuckDB file.
 
 New rows go into the tables `*_10s`, with the serial number of their commit. They are later summed
 into the coarser levels. Each level records the last serial number that it includes (its *mark*), so
@@ -25,6 +25,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     CallView,
     LossName,
     SampleName,
+    SignKey,
     TelemetryBatch,
     add_histogram,
 )
@@ -60,6 +61,9 @@ create table if not exists attempt_names (
 create table if not exists sample_names (
     id bigint, since_s bigint, namespace varchar, machine varchar, service varchar,
     instance varchar, name varchar, labels varchar);
+create table if not exists signs (
+    time_s bigint, namespace varchar, service varchar, instance varchar, version varchar,
+    sign varchar, view integer, n bigint);
 create table if not exists losses (
     time_s bigint, namespace varchar, service varchar, what varchar, why varchar, n bigint);
 create table if not exists receipts (time_s bigint, sender blob, sequence bigint);
@@ -85,6 +89,8 @@ _ROLL_DELAY_S = 30
 Most reports arrive within this delay, so most sums need to be computed only once.
 """
 _DIGEST_KEPT_S = 600
+_SIGNS_KEPT_S = HOUR_S
+"""Longer than the baseline of a rollout and than any window of an alarm."""
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
 _FIRST_NUMBER = 1 << 32
@@ -203,8 +209,9 @@ class CountStore:
             calls = self._columns(self._numbered_calls(batches))
             attempts = self._columns(self._numbered_attempts(batches, now_s))
             samples = [row for batch in batches for row in self._sample_rows(batch, totals)]
-            lost = Counter(losses)
+            lost, signs = Counter(losses), Counter[SignKey]()
             for batch in batches:
+                signs.update(batch.signs)
                 lost.update(batch.losses)
             receipts = [batch.receipt for batch in batches if batch.receipt]
             connection.begin()
@@ -214,6 +221,7 @@ class CountStore:
             append_columns(connection, "calls_10s", (int,) * len(calls), calls)
             append_columns(connection, "attempts_10s", (int,) * len(attempts), attempts)
             append(connection, "samples_10s", samples)
+            append(connection, "signs", [(*key, count) for key, count in signs.items()])
             append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
             append(connection, "receipts", [(now_s, *each) for each in receipts])
             self._rename(connection, renames)
@@ -359,6 +367,7 @@ class CountStore:
             self._set_mark(connection, f"kept attempts {name}", before_s)
         unused_s = now_s - max(ATTEMPTS_KEPT_S.values()) - NAME_USED_S
         connection.execute("delete from attempt_names where since_s < ?", [unused_s])
+        connection.execute("delete from signs where time_s < ?", [now_s - _SIGNS_KEPT_S])
         oldest_s = self._marks[f"kept {RESOLUTIONS[-1].name}"]
         connection.execute("delete from losses where time_s < ?", [now_s - min(kept_s, 14 * DAY_S)])
         for table in _NAMES:

@@ -65,6 +65,11 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
     ]
     earlier = pb.ReportedSample(time_ms=AT_MS - 30_000, name="cpython.eventloop.lag", value=0.7)
 
+    lines = [
+        pb.ReportedLog(time_us=1000 * (AT_MS - before_ms), severity=severity, body="no")
+        for before_ms, severity in ((0, 13), (0, 17), (0, 21), (40_000, 17))
+    ]
+
     def shop(route: str, status_class: int, after_ms: int = 0) -> Any:
         fields: Any = {
             "is_incoming": True,
@@ -81,7 +86,7 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stores]:
         report(
             "shop", instance="s1#1", version="v1", calls=[shop("/a", 2), shop("/b", 2, -40_000)]
         ),
-        report("shop", instance="s2#1", version="v2", calls=[shop("/b", 5)]),
+        report("shop", instance="s2#1", version="v2", calls=[shop("/b", 5)], logs=lines),
         report("orders", instance="c", machine="m4", samples=[earlier]),
         report("orders", instance="b", machine="m2", samples=of_opentelemetry),
     ):
@@ -133,6 +138,10 @@ CASES = [
     ("*", "error-ratio, above: 50%, on: version", {"shop v2": (1, 0)}),
     ("*", "error-ratio, above: 50%, on: instance", {"shop s2": (1, 0)}),
     ("*", "error-ratio, above: 5%, of-at-least: 81", {}),
+    ("*", "error-logs, above: 2", {"shop": (3, 0)}),
+    ("*", "error-logs, above: 2, over: 10s, on: version", {"shop v2": (12, 0)}),
+    ("*", "error-logs, above: 0, on: instance", {"shop s2": (3, 0)}),
+    ("web", "error-logs, below: 1", {"web": (0, 0)}),
     ("*", "refused-ratio, above: 5%", {"orders": (0.25, 0)}),
     ("*", "stuck-transactions, above: 0", {"orders": (2, 0), "my-script": (1, 0)}),
     ("web", "stuck-transactions, below: 1", {"web": (0, 0)}),

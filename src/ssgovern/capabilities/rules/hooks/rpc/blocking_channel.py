@@ -300,7 +300,7 @@ class _IteratedStream:
     def close(self) -> None:
         """Abandon the stream. grpcio cancels it once nothing refers to it."""
         self._messages = iter(())
-        self._ended(None)
+        self._ended(grpc.StatusCode.CANCELLED)
 
     __del__ = cancel = close
 

@@ -282,7 +282,9 @@ class RpcExchange(Exchange[Any]):
                 self.retry_after = str(float(value) / 1000.0)
 
     def _end_stream(self, call: GovernedCall, code: grpc.StatusCode | None) -> None:
-        if code is not None and code is not grpc.StatusCode.CANCELLED:
+        if code is grpc.StatusCode.CANCELLED:
+            call.closed()
+        elif code is not None:
             call.answered(status_of(code))
         call.end()
         self._release()

@@ -14,6 +14,7 @@ import grpc
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, joined
 from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT
+from ssgovern.capabilities.rules.sdk.counts import CLOSED_STATUS
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
 from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
@@ -63,7 +64,7 @@ class _RpcGate:
             for streams in (handler.request_streaming, handler.response_streaming)
         )
         behaviour = getattr(handler, shape)
-        wrap: Callable[[Any, str], Any]
+        wrap: Callable[[Any, str, bool], Any]
         if inspect.isasyncgenfunction(behaviour):
             wrap = self._async_generator
         elif inspect.iscoroutinefunction(behaviour):
@@ -71,32 +72,34 @@ class _RpcGate:
         else:
             wrap = self._generator if handler.response_streaming else self._function
         return getattr(grpc, f"{shape}_rpc_method_handler")(
-            wrap(behaviour, path), handler.request_deserializer, handler.response_serializer
+            wrap(behaviour, path, shape != "unary_unary"),
+            handler.request_deserializer,
+            handler.response_serializer,
         )
 
-    def _coroutine(self, behaviour: Any, path: str) -> Any:
+    def _coroutine(self, behaviour: Any, path: str, is_stream: bool) -> Any:
         async def handle(request: Any, context: Any) -> Any:
             guard = await self._governor.load_guard(self._service, group=self._group)
-            with self._admitted(guard, path, context) as admission:
+            with self._admitted(guard, path, context, is_stream=is_stream) as admission:
                 await _enter(admission, context)
                 return await behaviour(request, context)
 
         return handle
 
-    def _async_generator(self, behaviour: Any, path: str) -> Any:
+    def _async_generator(self, behaviour: Any, path: str, is_stream: bool) -> Any:
         async def handle(request: Any, context: Any) -> AsyncIterator[Any]:
             guard = await self._governor.load_guard(self._service, group=self._group)
-            with self._admitted(guard, path, context) as admission:
+            with self._admitted(guard, path, context, is_stream=is_stream) as admission:
                 await _enter(admission, context)
                 async for message in behaviour(request, context):
                     yield message
 
         return handle
 
-    def _function(self, behaviour: Any, path: str) -> Any:
+    def _function(self, behaviour: Any, path: str, is_stream: bool) -> Any:
         def handle(request: Any, context: Any) -> Any:
             guard = self._governor.load_guard_blocking(self._service, group=self._group)
-            with self._admitted(guard, path, context) as admission:
+            with self._admitted(guard, path, context, is_stream=is_stream) as admission:
                 if not _enter_blocking(admission, context):
                     return None
                 token = CURRENT.set(admission.context)
@@ -107,10 +110,10 @@ class _RpcGate:
 
         return handle
 
-    def _generator(self, behaviour: Any, path: str) -> Any:
+    def _generator(self, behaviour: Any, path: str, is_stream: bool) -> Any:
         def handle(request: Any, context: Any) -> Iterator[Any]:
             guard = self._governor.load_guard_blocking(self._service, group=self._group)
-            with self._admitted(guard, path, context) as admission:
+            with self._admitted(guard, path, context, is_stream=is_stream) as admission:
                 if not _enter_blocking(admission, context):
                     return
                 messages = None
@@ -131,14 +134,16 @@ class _RpcGate:
         return handle
 
     @contextmanager
-    def _admitted(self, guard: ServiceGuard, path: str, context: Any) -> Iterator[Admission]:
+    def _admitted(
+        self, guard: ServiceGuard, path: str, context: Any, *, is_stream: bool
+    ) -> Iterator[Admission]:
         request = _IncomingRpc(path, context)
         carried = {key: request.header(key) or "" for key, _ in request.metadata if key in CARRIED}
         left_s = context.time_remaining()
         if left_s is not None and left_s < _NO_DEADLINE_S:
             carried.setdefault("ssg-timeout", str(max(0, int(left_s * 1000))))
         admission = guard.admit(request, carried)
-        status = 0
+        status = CLOSED_STATUS if is_stream else 0
         try:
             yield admission
             status = _status_set(context) or 200
