@@ -58,9 +58,7 @@ async def serving(
             for name in config.protocols
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
-        node.push.applied.unconfirmed_ports = lambda key: (
-            contexts if services.is_in_use(key) else ()
-        )
+        node.push.applied.unconfirmed_ports = services.ports_of
         yield contexts
 
 
@@ -101,7 +99,7 @@ def _context(
         node.access,
         node.audit,
         Callers(name, node.access, node.access_commands.passwords, tickets, runtime, roles),
-        services,
+        services.for_port(name),
         items,
         InstanceWriter(name, registrar_of(backend), services, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),

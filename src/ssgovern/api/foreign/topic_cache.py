@@ -10,6 +10,7 @@ continue in a partition; a read that follows a write through this node includes 
 from __future__ import annotations
 
 import asyncio
+import copy
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
@@ -163,6 +164,8 @@ class CachedTopic(Generic[M]):
         self.on_dropped: list[Callable[[], None]] = []
         """Called when the cache ends or replaces the subscription."""
         self.used_s = 0.0
+        self.ports: dict[str, None] = {}
+        """The ports whose clients have used the subscription."""
         self.writes_shown = 0
         """How many writes the cache had noted when the copy was last found to lack none."""
         self._kind = kind
@@ -174,7 +177,7 @@ class CachedTopic(Generic[M]):
             )
         else:
             followed = kind.topic(target)
-        self.watch = watches.open(followed, self)
+        self.watches, self.watch = watches, watches.open(followed, self)
         # The client of `watches` makes only views of the class `kind`.
         self._copies = cast("dict[ServiceKey, TopicCopy[M]]", self.watch.views)
 
@@ -261,11 +264,20 @@ class TopicCache(Generic[M]):
 
         Until the deadline, reads wait for the copy to reach that revision.
         """
-        self._writes_noted = 0
+        self._writes_noted = [0]
+        """One number, in a list so that `for_port` shares it."""
+        self._port = ""
 
-    def is_in_use(self, key: ServiceKey) -> bool:
-        """Whether a client has recently read or follows a topic, alone or with its group."""
-        return key in self._topics or Pattern(key.namespace, key.group, "") in self._topics
+    def for_port(self, port: str) -> TopicCache[M]:
+        """Return the same cache, for the reads of one port's clients."""
+        view = copy.copy(self)
+        view._port = port
+        return view
+
+    def ports_of(self, key: ServiceKey) -> list[str]:
+        """Return the ports whose clients have recently read or follow a topic, or its group."""
+        found = self._topics.get(key), self._topics.get(Pattern(key.namespace, key.group, ""))
+        return sorted({port for each in found if each is not None for port in each.ports} - {""})
 
     def __len__(self) -> int:
         return len(self._topics)
@@ -323,7 +335,7 @@ class TopicCache(Generic[M]):
         Raises as `CachedTopic.load` does. `peek` shows whether a write is still missing.
         """
         await topic.load()
-        if topic.writes_shown != self._writes_noted:
+        if topic.writes_shown != self._writes_noted[0]:
             await self._await_writes(topic)
 
     # --- reading one's own writes ----------------------------------------------------------
@@ -331,7 +343,7 @@ class TopicCache(Generic[M]):
     def note_write(self, key: ServiceKey, revision: int) -> None:
         """Record a write, so that the next reads of `key` wait until they see `revision`."""
         written, now_s = self._written, self._loop.time()
-        self._writes_noted += 1
+        self._writes_noted[0] += 1
         before, _ = written.pop(key, (0, 0.0))
         written[key] = max(before, revision), now_s + limits.FOREIGN_OWN_WRITE_MS / 1000.0
         while next(iter(written.values()))[1] < now_s:
@@ -350,7 +362,7 @@ class TopicCache(Generic[M]):
         # the read.
         awaited = {key: self._written[key][0] for key in keys if self._lacks_write(topic, key)}
         if not awaited:
-            topic.writes_shown = self._writes_noted
+            topic.writes_shown = self._writes_noted[0]
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.FOREIGN_OWN_WRITE_MS / 1000.0):
@@ -363,7 +375,7 @@ class TopicCache(Generic[M]):
     # --- eviction --------------------------------------------------------------------------
 
     def _use(self, topic: CachedTopic[M]) -> None:
-        topic.used_s = self._loop.time()
+        topic.used_s, topic.ports[self._port] = self._loop.time(), None
         self._topics.move_to_end(topic.target)
 
     def _make_room(self, target: Target) -> None:
@@ -384,9 +396,8 @@ class TopicCache(Generic[M]):
         self._drop(unused)
 
     def _drop(self, topic: CachedTopic[M]) -> None:
-        assert self._watches is not None, "it opened this watch"
         del self._topics[topic.target]
-        self._watches.release(topic.watch, topic)
+        topic.watches.release(topic.watch, topic)
         for callback in topic.on_dropped:
             callback()
 
