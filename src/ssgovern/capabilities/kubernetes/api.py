@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
 import httpx
 
@@ -23,7 +23,10 @@ _PAGE_OBJECTS = 500
 _WATCH_S = 30
 """A watch ends this soon, so that a connection that has silently died is noticed."""
 _RETRY_S = 2.0
+_PAUSES_S, _PAUSE_S_MAX = (0.5, 1.0, 2.0, 4.0, 8.0), 30.0
 _MESSAGE_CHARS = 400
+
+T = TypeVar("T")
 
 
 class KubeRefusedError(OldRegistryError):
@@ -33,6 +36,27 @@ class KubeRefusedError(OldRegistryError):
         super().__init__(message)
         self.is_outdated = is_outdated
         """Whether the object has changed since it was read, so that the next round may succeed."""
+
+
+class KubeBusyError(OldRegistryDownError):
+    """The API server answered 429 or 5xx."""
+
+    def __init__(self, message: str, retry_after: str) -> None:
+        super().__init__(message)
+        self.retry_after_s = float(retry_after) if retry_after.isdecimal() else 0.0
+
+
+async def patiently(requests: Callable[[], Awaitable[T]], note: Callable[[str], None]) -> T:
+    """Run requests that are safe to repeat, again while the API server is busy or away."""
+    for pause_s in _PAUSES_S:
+        try:
+            return await requests()
+        except OldRegistryDownError as error:
+            asked_s = error.retry_after_s if isinstance(error, KubeBusyError) else 0.0
+            wait_s = min(max(asked_s, pause_s), _PAUSE_S_MAX)
+            note(f"{error}: trying again in {wait_s:g} s")
+        await asyncio.sleep(wait_s)
+    return await requests()
 
 
 class KubeApi:
@@ -117,7 +141,7 @@ class KubeApi:
                 if answer.status_code == 401:
                     access.on_rejected(token)
                 if not answer.is_success:
-                    raise _refusal(method, path, answer.status_code, await answer.aread())
+                    raise _refusal(method, path, answer, await answer.aread())
                 yield answer
         except (httpx.LocalProtocolError, httpx.InvalidURL, UnicodeError):
             # Their text would quote the token.
@@ -190,14 +214,15 @@ def _parsed(body: bytes, needed: str = "metadata") -> KubeObject:
     return found
 
 
-def _refusal(method: str, path: str, status: int, body: bytes) -> OldRegistryError:
+def _refusal(method: str, path: str, answer: httpx.Response, body: bytes) -> OldRegistryError:
+    status = answer.status_code
     try:
         said = f" ({_parsed(body, 'message')['message'][:_MESSAGE_CHARS]})"
     except OldRegistryError:
         said = ""
     message = f"Kubernetes answered {status} to {method} {path}{said}"
     if status == 429 or status >= 500:
-        return OldRegistryDownError(message)
+        return KubeBusyError(message, answer.headers.get("retry-after", ""))
     if status in (401, 403):
         message += "; docs/kubernetes.md lists the rights that this needs"
     elif status == 404 and method == "GET" and "networking.istio.io" in path:

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList
+from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList, patiently
 from ssgovern.capabilities.kubernetes.credentials import find_access
 from ssgovern.capabilities.kubernetes.exporting import LABEL_VALUE, Exporter
 from ssgovern.capabilities.kubernetes.importing import ImportMirror
@@ -237,15 +237,18 @@ def scale(service: str, version: str, instances: int, namespace: str | None, **a
       ss-govern kubernetes scale orders v2 3
     """
 
+    async def set_replicas(api: KubeApi) -> str:
+        place = namespace or api.access.namespace
+        deployments, _ = await api.list(DEPLOYMENTS, place)
+        if (name := deployment_of(deployments, service, version, instances)) is None:
+            return f"no Deployment in {place} runs {service} {version}"
+        change = {"spec": {"replicas": instances}}
+        await api.send("PATCH", DEPLOYMENTS.path(place, name, "scale"), change)
+        return f"scaled {place}/{name} to {instances}"
+
     async def run() -> str:
         async with _opened(**access, timeout_s=_TIMEOUT_S) as api:
-            place = namespace or api.access.namespace
-            deployments, _ = await api.list(DEPLOYMENTS, place)
-            if (name := deployment_of(deployments, service, version, instances)) is None:
-                return f"no Deployment in {place} runs {service} {version}"
-            change = {"spec": {"replicas": instances}}
-            await api.send("PATCH", DEPLOYMENTS.path(place, name, "scale"), change)
-            return f"scaled {place}/{name} to {instances}"
+            return await patiently(lambda: set_replicas(api), lambda e: click.echo(e, err=True))
 
     click.echo(asyncio.run(run()))
     return EXIT_OK
