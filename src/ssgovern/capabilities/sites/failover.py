@@ -54,7 +54,7 @@ class Failover:
             site = site_of(each)
             if site in copies:
                 copies[site][each.service].append(each)
-            elif not site and each.instance.available:
+            elif not site and each.instance.available and not _is_in_lane(each):
                 usable[each.service] += 1
 
         switches: list[SwitchCopies] = []
@@ -78,4 +78,9 @@ class Failover:
 
 
 def _could_serve(copy: SideInstance) -> bool:
-    return replace(copy.instance, enabled=True).available
+    return replace(copy.instance, enabled=True).available and not _is_in_lane(copy)
+
+
+def _is_in_lane(listed: SideInstance) -> bool:
+    # Callers prefer any other instance to one in a lane, so it is no reason to keep copies off.
+    return bool(listed.instance.metadata.get("lane"))

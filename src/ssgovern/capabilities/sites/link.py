@@ -18,6 +18,7 @@ from ssgovern.capabilities.migrate.mirror import Mirror
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.running import repeat
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.sites import copies, status
 from ssgovern.capabilities.sites.failover import Failover, SwitchCopies
 from ssgovern.capabilities.sites.items import SiteItems
@@ -183,6 +184,7 @@ class Switchboard:
     ) -> None:
         self._links = links
         self._reader = reader
+        self._lanes, self._has_warned = LaneLabels(), False
         self._wanted = options.wanted
         always = NameFilter(options.always)
         self._failover = Failover(
@@ -203,10 +205,22 @@ class Switchboard:
             # Each link reads this site too, and reports the error.
             self._failover.on_unreadable()
             return
+        await self._read_lanes()
+        listed = [replace(each, instance=self._lanes.labelled(each.instance)) for each in listed]
         switches = self._failover.plan(listed, asyncio.get_running_loop().time())
         await for_each(switches, self._apply)
         for site in self._links.keys() - {each.site for each in switches}:
             self._links[site].progress.solved("switch")
+
+    async def _read_lanes(self) -> None:
+        """If that fails, failover goes on with the labels and the lanes that were read before."""
+        try:
+            await self._lanes.refresh(await self._reader.registry(), RealRuntime().wall_ms() / 1000)
+        except SsGovernError as error:
+            if not self._has_warned:
+                text = f"cannot read the lanes, so only the label `lane` marks members: {error}"
+                next(iter(self._links.values())).progress.note(text)
+            self._has_warned = True
 
     async def _apply(self, switch: SwitchCopies) -> None:
         link = self._links[switch.site]

@@ -14,6 +14,7 @@ from ssgovern.capabilities.sites import copies, status
 from ssgovern.cli.options import Target
 from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.client.registering.registration import checked
+from ssgovern.client.registry import Registry
 from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import ServiceKey, Status, valid_key
@@ -44,6 +45,10 @@ class SiteReader:
         self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
         self._full_read_s = 0.0
 
+    async def registry(self) -> Registry:
+        """Return the client of the site's namespace."""
+        return await self._client.registry(self._target.namespace)
+
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances of the wanted services that the token may read, or raise."""
         known, self._unchanged = self._unchanged, {}
@@ -53,7 +58,7 @@ class SiteReader:
         async def read_one(summary: ServiceSummary) -> list[SideInstance]:
             return known[summary] if summary in known else await self._get(summary.key)
 
-        registry = await self._client.registry(self._target.namespace)
+        registry = await self.registry()
         services = [
             each
             for each in await registry.services(group=self._target.group)
