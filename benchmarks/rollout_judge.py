@@ -2,7 +2,8 @@
 
 Beside it stands a model of the usual fixed threshold: 99 % success in each minute, a minute without
 calls is a miss, and five misses roll back. Both use the default steps. The old version fails 0.1 %
-of its calls. Counts arrive 8 s after their interval ends, and a change takes 1 s to apply.
+of its calls, answers 2 % with 4xx, and logs an error and sees a dependency fail with each failure
+and in 0.5 % more. Counts arrive 8 s after their interval ends, and a change takes 1 s to apply.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import argparse
 import json
 import math
 import random
+import re
 import statistics
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
@@ -20,7 +22,6 @@ from ssgovern.capabilities.rollouts import machine
 from ssgovern.capabilities.rollouts.judge import Calls, Interval
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
 
-_INSTANCES = 6
 _START_S, _LONGEST_S = 1_000, 7_200
 _COUNTED_S, _APPLIED_S = 8, 1
 
@@ -34,11 +35,18 @@ class Setting:
     slow: float = 0.0
     base: float = 0.001
     outage: bool = False
-    """Both versions fail 30 % for one to five minutes, at any time of the rollout."""
+    """A dependency fails 30 % of both versions' calls for one to five minutes, at any time."""
     hiccups: bool = False
     """Each instance fails for 1 to 5 s once an hour, and new ones are slow for 30 s."""
     user: bool = False
     """One sticky user makes 0.5 % of the calls, which all fail."""
+    sign: str = ""
+    """The only way in which every call of the new version fails: the name of a sign."""
+    scanner: bool = False
+    """For one to five minutes, every instance answers two requests a second with 404."""
+    timers: bool = False
+    """Each instance logs 20 errors when it starts, and 5 once a minute."""
+    instances: int = 6
 
 
 GOOD = {
@@ -47,9 +55,14 @@ GOOD = {
     "a shared outage": Setting(outage=True),
     "hiccups, cold starts": Setting(hiccups=True),
     "one failing user": Setting(user=True),
+    "a scanner's 404s": Setting(scanner=True),
+    "timers log errors": Setting(timers=True),
 }
+_WAYS = ("4xx", "dependencies", "error-logs", "ejected", "silent")
 BAD = {
     "fails every call": Setting(failing=1.0),
+    **{f"always {each}": Setting(sign=each) for each in _WAYS},
+    **{f"always {each}, 1 old": Setting(sign=each, instances=1) for each in _WAYS},
     "fails 20 %": Setting(failing=0.2),
     "fails 5 %": Setting(failing=0.05),
     "fails 1 %": Setting(failing=0.01),
@@ -62,6 +75,9 @@ class Traffic:
 
     def __init__(self, setting: Setting, rate: float, seed: str) -> None:
         self._setting, self._rate, self._rng = setting, rate, random.Random(seed)
+        self.instances = setting.instances
+        self._timers_s = [self._rng.randrange(0, 60, 10) for _ in range(2 * self.instances)]
+        self.new_instances = self._warm_instances = 0
         self.started_s = _START_S + 10 * self._rng.random()
         self._shares = [(0.0, 0.0, False)]
         """From when, the new version's share, and whether the split is reversed."""
@@ -91,7 +107,38 @@ class Traffic:
                 )
                 self._draw(sums[1], start_s, seconds, 1 - share, not is_user_new)
         new, old = (Calls(n, f, {20.0: n - m - s, 50.0: m, 200.0: s}) for n, f, m, s in sums)
-        return Interval(1000 * start_s, new, old)
+        new = self._with_signs(new, start_s, self._timers_s[: self.new_instances])
+        old = self._with_signs(old, start_s, self._timers_s[self.instances :])
+        return Interval(1000 * start_s, self._spoilt(new), old)
+
+    def _with_signs(self, calls: Calls, start_s: int, timers_s: list[int]) -> Calls:
+        setting = self._setting
+        is_scanned = setting.scanner and self._outage[0] <= start_s < self._outage[1]
+        scans = 20 * len(timers_s) * is_scanned
+        errors = calls.failed + self._binomial(calls.total, 0.005)
+        signs = {
+            "4xx": self._binomial(calls.total, 0.02) + scans,
+            "dependencies": errors,
+            "error-logs": errors + 5 * setting.timers * timers_s.count(start_s % 60),
+        }
+        latencies = {**calls.latencies, 1.0: scans}
+        return calls._replace(total=calls.total + scans, latencies=latencies, signs=signs)
+
+    def _spoilt(self, new: Calls) -> Calls:
+        """Add what only the new version does."""
+        sign, signs = self._setting.sign, dict(new.signs or {})
+        started, self._warm_instances = (
+            self.new_instances - self._warm_instances,
+            self.new_instances,
+        )
+        signs["error-logs"] += 20 * started * self._setting.timers
+        self.harmed += new.total * bool(sign)
+        if sign == "silent":
+            return Calls()
+        if sign == "ejected":
+            # A breaker of slow calls or of 429 leaves no failure to count, and soon no call.
+            return Calls(signs={sign: self.new_instances * bool(new.total)})
+        return new._replace(signs=signs | ({sign: new.total} if sign else {}))
 
     def _draw(
         self,
@@ -114,7 +161,7 @@ class Traffic:
         if setting.user and has_user:
             failing += 0.005 / share
         if setting.hiccups:
-            instances = math.ceil(share * _INSTANCES) if is_new else _INSTANCES
+            instances = math.ceil(share * self.instances) if is_new else self.instances
             failing += self._binomial(instances, 10 / 3_600) * rng.uniform(0.1, 0.5) / instances
             slow = 0.6 if is_cold else slow
         slow_calls = self._binomial(calls, slow)
@@ -151,7 +198,8 @@ def ours(traffic: Traffic) -> Ending:
         plan=RolloutPlan(to="v2", steps=[5, 25, 50, ALL]),
         started_ms=now_ms,
         since_ms=now_ms,
-        old_instances=_INSTANCES,
+        old_instances=traffic.instances,
+        old_versions=["v1"],
         state="proposed",
     )
     machine.begin(rollout, now_ms, "")
@@ -162,7 +210,9 @@ def ours(traffic: Traffic) -> Ending:
         while state != rollout.state and not rollout.is_decided:
             state = rollout.state
             counts = drawn[max(0, (rollout.tally.through_ms - drawn[0].start_ms) // 10_000) :]
-            machine.advance(rollout, machine.Seen(now_ms, _INSTANCES, _INSTANCES, None, counts))
+            running = rollout.wanted_new, traffic.instances
+            machine.advance(rollout, machine.Seen(now_ms, *running, None, counts))
+        traffic.new_instances = rollout.wanted_new
         traffic.steer(now_ms / 1000, rollout.percent / ALL, is_reversed=bool(rollout.strikes))
         if rollout.percent == ALL:
             all_traffic_s = min(all_traffic_s, now_ms / 1000 - traffic.started_s)
@@ -220,6 +270,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=1_000, help="rollouts in each cell")
     parser.add_argument("--rates", type=float, nargs="+", default=[1, 10, 100, 1_000])
+    parser.add_argument("--only", default="", help="the rows whose names match this")
     parser.add_argument("--jobs", type=int, default=None)
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
@@ -230,6 +281,7 @@ def main() -> None:
         cells = {
             (name, rate): pool.submit(cell, name, rate, arguments.runs)
             for name in GOOD | BAD
+            if re.search(arguments.only, name)
             for rate in arguments.rates
         }
         for (name, rate), future in cells.items():
@@ -238,7 +290,7 @@ def main() -> None:
                 print(json.dumps({"setting": name, "rate": rate, **found}))
             else:
                 texts = (f"{judge} {_text(name, each):32}" for judge, each in found.items())
-                print(f"{name:22}{rate:6g}/s ", *texts, flush=True)
+                print(f"{name:28}{rate:6g}/s ", *texts, flush=True)
 
 
 if __name__ == "__main__":

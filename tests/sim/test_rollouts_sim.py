@@ -17,11 +17,12 @@ from typing import Any
 import pytest
 
 import ssgovern
-from ssgovern.capabilities.rollouts import limits, service
+from ssgovern.capabilities.rollouts import limits, service, wording
 from ssgovern.capabilities.rollouts.commands.following import RolloutClient
 from ssgovern.capabilities.rollouts.judge import Calls, Interval
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.steering import route_of
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
@@ -62,6 +63,7 @@ class Story:
         self.calls: Counter[str] = Counter()
         """By version; `stopped` for those that reached a stopped instance."""
         self.told: set[str] = set()
+        self.stalls: list[str] = []
         self.left_behind: list[str] | None = None
         self._live: dict[int, Node] = {}
         self._seeds = ",".join(f"n{n}:7420" for n in range(1, nodes + 1))
@@ -73,9 +75,11 @@ class Story:
     # --- in place of telemetry -------------------------------------------------------------
 
     def observer(self, *_: object) -> Any:
-        return SimpleNamespace(counts=self._counts, tell=self._tell)
+        return SimpleNamespace(counts=self._counts, tell=self._tell, tell_stall=self._tell_stall)
 
-    async def _counts(self, _rollout: Rollout, since_ms: int, until_ms: int) -> list[Interval]:
+    async def _counts(
+        self, _rollout: Rollout, _roster: object, since_ms: int, until_ms: int
+    ) -> list[Interval]:
         if self.is_blind:
             raise UnavailableError("no collector")
 
@@ -87,6 +91,9 @@ class Story:
 
     async def _tell(self, rollout: Rollout) -> None:
         self.told.add(rollout.verdict.state if rollout.verdict else "")
+
+    async def _tell_stall(self, rollout: Rollout, _now_ms: int) -> None:
+        self.stalls.append(wording.stall(rollout))
 
     # --- processes -------------------------------------------------------------------------
 
@@ -217,7 +224,8 @@ class Story:
 
     def assert_ends_tidy(self, verdict: str) -> None:
         self.until(lambda: self.left_behind is not None and self.told)
-        assert (self.left_behind, self.told) == ([], {verdict})
+        keeping_out = [route_of("orders").item] * (verdict == "reverting")
+        assert (self.left_behind, self.told) == (keeping_out, {verdict})
         assert "stopped" not in self.calls
         assert self.world.errors == []
 

@@ -29,6 +29,8 @@ APPLY_VERSION_WITH_MARKS = 4
 """The first apply version that honours `InstanceChange.mark_kept_ms`."""
 APPLY_VERSION_WITH_LARGE_INSTANCES = 4
 """The first apply version in which an update may exceed 64 metadata pairs or 16 KiB."""
+APPLY_VERSION_WITH_SIGNS = 5
+"""From this version on, every node that may drive a rollout knows its signs and `kept_out`."""
 APPLY_VERSION_WITH_STEP_RESULTS = 5
 """The first apply version in which the entries of transactions may have `Entry.version` 1."""
 CHECKS_TAG_BYTE = 0x9A

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from pydantic import ConfigDict, Field, ValidationError
 
@@ -24,11 +24,13 @@ class RolloutAsk(Ask, RolloutPlan):
 
 
 class RolloutCommandAsk(Ask):
-    """A command to a service's running rollout."""
+    """A command to a service's newest rollout."""
 
-    command: Command = Field(
-        description="`promote` passes the step or ends a hold; `promote-all` skips all judging"
+    command: Command | Literal["admit"] = Field(
+        description="`promote` passes the step or ends a hold; `promote-all` skips all judging; "
+        "`admit` lets in a version that is kept out"
     )
+    version: Text = Field(default="", description="for `admit`; empty: the only one")
     number: int = Field(default=0, ge=0, description="only if this is still the rollout; 0: any")
     step: int | None = Field(default=None, ge=0, description="only if it is still at this step")
 

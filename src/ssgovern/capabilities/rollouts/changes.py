@@ -60,7 +60,7 @@ def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
         elif event.state == "retiring" and rollout.plan.config:
             restore = rollout.plan.config, str(rollout.old_config)
             undo["undo_command"] = command_line(key, "config restore", *restore)
-        elif event.state == "retiring" and (old := rollout.old_versions[-1]):
+        elif event.state == "retiring" and (old := "".join(rollout.old_versions[-1:])):
             options = "--to", old, "--steps", "all"
             undo["undo_command"] = command_line(key, "rollout start", key.service, options=options)
         yield change.model_copy(update=undo)

@@ -22,7 +22,9 @@ from ssgovern.capabilities.rollouts import limits, machine, steering
 from ssgovern.capabilities.rollouts.judge import Interval
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Wait
-from ssgovern.capabilities.rollouts.observing import Observer
+from ssgovern.capabilities.rollouts.observing import Observer, Roster, stalled_step
+from ssgovern.capabilities.rules.lanes import LaneLabels
+from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
@@ -31,7 +33,7 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
-from ssgovern.model import Instance
+from ssgovern.model import Instance, ServiceKey
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -44,14 +46,30 @@ _Change = Callable[[], Awaitable[None]]
 _NAMED_MAX = 3
 
 
+class _Item(NamedTuple):
+    """An item's versions, which are None if it does not exist."""
+
+    present: ConfigVersion | None = None
+    newest: ConfigVersion | None = None
+    """The present version, or the one on trial."""
+
+
 class _Stored(NamedTuple):
     """What a rollout steers, as one round has read it."""
 
     instances: Sequence[Instance]
-    present: ConfigVersion | None
-    """The route document, or the item that is rolled out. None if it does not exist."""
-    newest: ConfigVersion | None
-    """The same, or its version on trial."""
+    route: _Item
+    config: _Item
+    """The item that is rolled out."""
+
+
+class _Rest(NamedTuple):
+    """What a round saw that had nothing to do but keep versions out."""
+
+    revision: int
+    key: ServiceKey
+    instances: Sequence[Instance]
+    since_ms: int
 
 
 class RolloutDriver:
@@ -71,14 +89,20 @@ class RolloutDriver:
         self._observer = observer
         self._wall_ms = wall_ms
         self._on_verdict = on_verdict
-        self._asked_ms = 0
+        self._lanes, self._roster = LaneLabels(), Roster()
+        self._rest: _Rest | None = None
+        self._asked_ms = self._sighted_ms = 0
         self._blind = ""
         self._problem = ""
 
-    async def run_round(self) -> None:
-        """Make at most one transition, and the changes that follow from the state."""
+    async def run_round(self, revision: int) -> None:
+        """Make at most one transition, and the changes that follow from the state.
+
+        `revision` changes with every write of the rollout's item.
+        """
         try:
-            await self._round()
+            if not await self._may_rest(revision):
+                await self._round(revision)
             problem = ""
         except RevisionConflictError:
             # A person's command or another driver came first. The next round reads the result.
@@ -89,22 +113,35 @@ class RolloutDriver:
             _logger.warning("the rollout in %s is delayed: %s", self._item, problem)
         self._problem = problem
 
-    async def _round(self) -> None:
-        found = await self._ledger.read(self._item)
-        if found is None or found.rollout.state == "proposed":
+    async def _may_rest(self, revision: int) -> bool:
+        """Whether nothing has changed for a driver that may run for months."""
+        rest, self._rest = self._rest, None
+        if rest is None or rest.revision != revision:
+            return False
+        if 0 <= self._wall_ms() - rest.since_ms < limits.ROLLOUT_REST_MS:
+            registry = await self._cluster.registry(rest.key.namespace)
+            self._rest = (
+                rest if await self._instances(registry, rest.key) == rest.instances else None
+            )
+        return self._rest is not None
+
+    async def _round(self, revision: int) -> None:
+        if (found := await self._ledger.read(self._item)) is None:
             return
         version, rollout = found
         before = rollout.model_dump_json()
         registry = await self._cluster.registry(rollout.namespace)
         stored = await self._read(registry, rollout)
-        is_in_place = not self._changes(rollout.model_copy(deep=True), stored)
-        was_decided = rollout.is_decided
-        machine.advance(rollout, await self._see(registry, rollout, stored, is_in_place))
-        changes = [] if rollout.is_tidy else self._changes(rollout, stored)
+        was_decided, was_idle = rollout.is_decided, rollout.only_keeps_out
+        if not was_idle:
+            is_in_place = not self._changes(rollout.model_copy(deep=True), stored)
+            machine.advance(rollout, await self._see(registry, rollout, stored, is_in_place))
+        changes = self._changes(rollout, stored)
         rollout.problem = self._problem
-        if rollout.is_over and not changes and not self._losers(rollout, stored):
-            rollout.is_tidy = True
-        if rollout.model_dump_json() != before:
+        if not changes:
+            rollout.admitted = []
+            rollout.is_tidy |= rollout.is_over and not self._losers(rollout, stored)
+        if is_written := rollout.model_dump_json() != before:
             version = await self._ledger.write(rollout, version)
         elif changes and await self._ledger.read(self._item) != found:
             return
@@ -112,25 +149,47 @@ class RolloutDriver:
             self._on_verdict(rollout)
         for change in changes:
             await change()
+        await self._tell(rollout, version)
+        if rollout.is_tidy and (is_written or not was_idle):
+            await self._ledger.compact(rollout.key)
+        if was_idle and not changes:
+            self._rest = _Rest(revision, rollout.key, stored.instances, self._wall_ms())
+
+    async def _tell(self, rollout: Rollout, version: int) -> None:
+        now_ms, step = self._wall_ms(), stalled_step(rollout)
         if rollout.is_decided and not rollout.is_told:
             await _in_time(self._observer.tell(rollout))
             rollout.is_told = True
-            await self._ledger.write(rollout, version)
-        if rollout.is_tidy:
-            await self._ledger.compact(rollout.key)
+        elif machine.is_stalled(rollout, now_ms) and step not in rollout.told_steps:
+            await _in_time(self._observer.tell_stall(rollout, now_ms))
+            rollout.told_steps.append(step)
+        else:
+            return
+        await self._ledger.write(rollout, version)
 
     # --- observing -------------------------------------------------------------------------
 
+    async def _instances(self, registry: Registry, key: ServiceKey) -> list[Instance]:
+        return [*map(self._lanes.labelled, await registry.get(key.service, group=key.group))]
+
     async def _read(self, registry: Registry, rollout: Rollout) -> _Stored:
-        items, name, group = registry.configuration, _steered_item(rollout), rollout.group
-        instances = await registry.get(rollout.service, group=group)
-        try:
-            # In this order, a version that is published in between fails the condition of a change.
-            trial = await items.trial(name, group=group)
-            present = await items.get(name, group=group, masked=True)
-        except NotFoundError:
-            return _Stored(instances, None, None)
-        return _Stored(instances, present, trial or present)
+        async def read(name: str) -> _Item:
+            try:
+                # In this order, a version that is published in between fails a change's condition.
+                trial = await registry.configuration.trial(name, group=rollout.group)
+                present = await registry.configuration.get(name, group=rollout.group, masked=True)
+            except NotFoundError:
+                return _Item()
+            return _Item(present, trial or present)
+
+        await self._lanes.refresh(registry, self._wall_ms() / 1000)
+        instances = await self._instances(registry, rollout.key)
+        self._roster.update(instances)
+        if rollout.is_alone and rollout.state in ("starting", "preparing"):
+            steering.note_old_versions(rollout, instances)
+        route = await read(steering.route_of(rollout.service).item)
+        is_trying = rollout.plan.config and not rollout.only_keeps_out
+        return _Stored(instances, route, await read(rollout.plan.config) if is_trying else _Item())
 
     async def _see(
         self, registry: Registry, rollout: Rollout, stored: _Stored, is_in_place: bool
@@ -143,7 +202,8 @@ class RolloutDriver:
             counts = await self._counts(rollout)
             veto = await self._veto(registry, rollout, stored, asks_alarms=counts is not None)
         new, old = steering.sides_of(rollout, stored.instances)
-        return machine.Seen(self._wall_ms(), len(new), len(old), behind, counts, self._blind, veto)
+        sight = counts, self._blind, veto, self._sighted_ms
+        return machine.Seen(self._wall_ms(), len(new), len(old), behind, *sight)
 
     async def _behind(
         self, registry: Registry, rollout: Rollout, stored: _Stored
@@ -154,10 +214,10 @@ class RolloutDriver:
             delivery = await items.wait_applied(name, group=group, timeout=wait_s, deleted_too=True)
             if not delivery.complete:
                 return "callers", _laggards(delivery)
-        if rollout.cohort and stored.newest is not None:
+        if rollout.cohort and stored.config.newest is not None:
             followers = (await items.followers(name, group=group)).subscribers
             versions = {each.version for each in followers if each.version}
-            if versions and stored.newest.version not in versions:
+            if versions and stored.config.newest.version not in versions:
                 return "cohort", ", ".join(rollout.cohort[:_NAMED_MAX])
         if not rollout.plan.config:
             position = (await registry.subscribers(rollout.service, group=group)).position
@@ -176,20 +236,28 @@ class RolloutDriver:
         self._asked_ms = now_ms
         oldest_ms = now_ms - limits.ROLLOUT_BASELINE_MS - limits.ROLLOUT_LEASE_MS
         since_ms = machine.aligned(min(max(rollout.tally.through_ms, oldest_ms), now_ms - 1))
+        until_ms = min(now_ms, since_ms + limits.ROLLOUT_READ_MS)
         try:
-            counts = await _in_time(self._observer.counts(rollout, since_ms, now_ms))
+            counts = await _in_time(
+                self._observer.counts(rollout, self._roster, since_ms, until_ms)
+            )
         except SsGovernError as error:
-            self._blind = error.message
+            self._blind, self._sighted_ms = error.message, 0
             return None
-        self._blind = ""
+        self._blind, self._sighted_ms = "", self._sighted_ms or now_ms
+        if until_ms < now_ms:
+            self._asked_ms = 0
+        rollout.cautions.pop("collector", None)
+        if any(each.new.signs is None for each in counts):
+            rollout.cautions["collector"] = ""
         return counts
 
     async def _veto(
         self, registry: Registry, rollout: Rollout, stored: _Stored, *, asks_alarms: bool
     ) -> tuple[Cause, str] | None:
         if name := rollout.plan.config:
-            if stored.newest is None or steering.is_foreign(rollout, stored.newest):
-                return "item-changed", "" if stored.newest is None else stored.newest.author
+            if (newest := stored.config.newest) is None or steering.is_foreign(rollout, newest):
+                return "item-changed", "" if newest is None else newest.author
             followers = await registry.configuration.followers(name, group=rollout.group)
             # Only name the program: its objection may quote what the rollout's readers may not see.
             if rejecting := [each for each in followers.subscribers if each.rejection]:
@@ -210,42 +278,47 @@ class RolloutDriver:
     def _changes(self, rollout: Rollout, stored: _Stored) -> list[_Change]:
         """Record in the rollout what it is about to mark; return the changes, in order."""
         marks = steering.plan_marks(rollout, stored.instances)
-        version = (
-            self._trial(rollout, stored) if rollout.plan.config else self._route(rollout, stored)
-        )
         changes: list[_Change] = [partial(self._mark, rollout, each) for each in marks]
-        if version is not None:
-            newest = 0 if stored.newest is None else stored.newest.version
-            changes.insert(0, partial(self._publish, rollout, version, newest))
+        for name, item, version in (
+            (steering.route_of(rollout.service).item, stored.route, self._route(rollout, stored)),
+            (rollout.plan.config, stored.config, self._trial(rollout, stored)),
+        ):
+            if version is not None:
+                newest = 0 if item.newest is None else item.newest.version
+                changes.insert(0, partial(self._publish, rollout, name, version, newest))
         return changes
 
     def _route(self, rollout: Rollout, stored: _Stored) -> pb.ConfigVersion | None:
-        present = stored.present
-        if rollout.is_over:
-            # From now on the document is only removed, and only if nobody has taken it over.
-            is_own = present is not None and present.author == steering.author_of(rollout)
-            is_spent = is_own and not self._losers(rollout, stored)
-            return pb.ConfigVersion(deleted=True) if is_spent else None
-        content = steering.route_text(rollout).encode()
-        if present is not None and present is stored.newest and present.content == content:
+        present, newest = stored.route
+        is_steering = rollout.plan.to and not rollout.is_over
+        is_taken_over = present is not None and not present.author.startswith(ROLLOUT_AUTHOR)
+        if rollout.state == "proposed" or (is_taken_over and not is_steering):
+            return None
+        has_losers = bool(self._losers(rollout, stored))
+        if not (content := steering.route_text(rollout, has_losers=has_losers).encode()):
+            return None if present is None else pb.ConfigVersion(deleted=True)
+        if present is not None and present is newest and present.content == content:
             return None
         return pb.ConfigVersion(type="yaml", content=content)
 
     def _trial(self, rollout: Rollout, stored: _Stored) -> pb.ConfigVersion | None:
-        if stored.present is None or stored.newest is None or rollout.is_over:
+        present, newest = stored.config
+        if present is None or newest is None or rollout.is_over:
             return None
         steering.choose_cohort(rollout, stored.instances)
-        wanted = steering.plan_trial(rollout, stored.present, stored.newest, stored.instances)
+        wanted = steering.plan_trial(rollout, present, newest, stored.instances)
         if wanted is None:
             return None
         audience = None if wanted.audience is None else audience_to_wire(wanted.audience)
         return pb.ConfigVersion(restores=wanted.version, audience=audience)
 
-    async def _publish(self, rollout: Rollout, version: pb.ConfigVersion, newest: int) -> None:
+    async def _publish(
+        self, rollout: Rollout, item: str, version: pb.ConfigVersion, newest: int
+    ) -> None:
         version.author = steering.author_of(rollout)
         share = "all" if rollout.percent == ALL else f"{rollout.percent:g} %"
         version.comment = f"{rollout.state}, new version: {share}"
-        key = rollout.key._replace(service=_steered_item(rollout))
+        key = rollout.key._replace(service=item)
         # A rollback must get through whatever rules were published since the start.
         request = pb.PublishConfigRequest(
             item=key_to_wire(key), version=version, if_version=newest, force=True, approved=True

@@ -103,7 +103,7 @@ OPERATIONS = (
     Operation(
         "steerRollout",
         f"{_GROUP}/commands",
-        "Promote, hold or abort a service's rollout",
+        "Promote, hold or abort a service's rollout, or admit a version that it keeps out",
         Rollout,
         _command,
         errors=_STEERING,

@@ -1,37 +1,32 @@
-"""Compares the calls of a new version with those of the old one. Pure.
+"""Keeps the counts of both versions, and the evidence of each sign against the new one. Pure.
 
-For each interval, the judge asks whether the new version has more than its share of the bad calls
-of both. An outage that hits both therefore blames neither. Failed and slow calls are judged apart.
-
-The evidence is a likelihood ratio, for several guesses of how much worse the new version is. Its
-product over the intervals is a score that never falls far below 1 (a CUSUM), so a version that
-turns bad late is caught as fast as one that starts bad. ADR 56 explains the constants.
+A sign's score is the product of its evidence over the intervals, and never falls far below 1 (a
+CUSUM). So a version that turns bad late is caught as fast as one that starts bad.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from typing import Literal, NamedTuple
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts import limits, signs
+from ssgovern.capabilities.rollouts.signs import Comparison, Side, SignName
 
-Strike = Literal["failing", "slow"]
-
-_WORSE = (2.0, 5.0, 20.0, 100.0)
-"""The guesses: how many times worse than tolerated the new version is."""
-_FAILED_TOLERATED, _SLOW_TOLERATED = 1.5, 2.0
-_EVIDENCE_MAX, _BASELINE_EVIDENCE_MAX = 30.0, 10.0
-"""The most that one interval adds, so that a hiccup cannot decide. With all traffic on the new
-version, every instance's hiccup counts against it.
-"""
-_STRIKE, _CALM = 300.0, 10.0
-_SLOWER, _SLOWER_MS, _TAIL = 1.25, 5.0, 0.05
-"""A call is slow if it takes this much longer than all but the tail of the old version's calls."""
+_CALM = 10.0
+"""A step passes only while every mean score is below this."""
+_SLOWER, _SLOWER_MS = 1.25, 5.0
+"""A call is slow if it exceeds the old version's p95 both by this factor and by this time."""
 _LATENCY_CALLS_MIN = 20
-_GRAVE_CALLS = 5
+"""The old version has no p95 with fewer calls."""
+_DOUBTFUL_SHARE = 0.1
+"""A step with few calls does not pass while so many of them are bad."""
+_MISSED_CALLS = 8.0
+"""The calls that must be overdue for a silence. Chance leaves so many out once in 3,000 times."""
+_SILENCE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
+_NO_EVIDENCE = [1.0] * len(signs.GUESSES)
 
 
 class Calls(NamedTuple):
@@ -41,6 +36,8 @@ class Calls(NamedTuple):
     failed: int = 0
     latencies: Mapping[float, int] = {}
     """The number of calls by their duration in milliseconds."""
+    signs: Mapping[str, int] | None = {}
+    """The counts of `signs.COUNTED` and of `waiting`; None if a collector is too old for them."""
 
 
 class Interval(NamedTuple):
@@ -49,6 +46,21 @@ class Interval(NamedTuple):
     start_ms: int
     new: Calls
     old: Calls
+
+
+class Circumstances(NamedTuple):
+    """What the judge has to know about an interval besides its counts."""
+
+    new_instances: int = 1
+    old_instances: int = 1
+    ignored: Collection[str] = ()
+    """The signs that are turned off or excused."""
+    share: float = 0.0
+    """The share of the calls that was certainly sent to the new version, from 0 to 1."""
+    patience_ms: int = 0
+    """How long callers may take to find a new instance."""
+    was_side_by_side: bool = False
+    """Whether steps compare both versions before the new one has all traffic."""
 
 
 class Record(BaseModel):
@@ -65,6 +77,7 @@ class CallSummary(Record):
     slow: int = Field(description="calls clearly slower than the old version's p95")
     p95_ms: float
     failing_at_most: float = Field(description="the highest share of failures that is plausible")
+    signs: dict[str, int] = Field(default={}, description="the counts behind the other signs")
 
 
 class CallSum(Record):
@@ -74,6 +87,7 @@ class CallSum(Record):
     failed: int = 0
     slow: int = 0
     latencies: dict[float, int] = Field(default={}, description="calls by milliseconds")
+    signs: dict[str, int] = Field(default={}, description="the counts behind the other signs")
 
     def add(self, calls: Calls) -> None:
         """Add the calls of an interval."""
@@ -81,11 +95,27 @@ class CallSum(Record):
         self.failed += calls.failed
         for duration_ms, count in calls.latencies.items():
             self.latencies[duration_ms] = self.latencies.get(duration_ms, 0) + count
+        for name, count in (calls.signs or {}).items():
+            if count and name in signs.COUNTED:
+                self.signs[name] = self.signs.get(name, 0) + count
+
+    def side(self, sign: SignName, instances: int) -> Side:
+        """Return what the test of a sign reads."""
+        if sign == "slow":
+            return Side(max(self.served, self.slow), instances, self.slow)
+        return Side(
+            self.calls, instances, self.failed if sign == "failing" else self.signs.get(sign, 0)
+        )
+
+    @property
+    def served(self) -> int:
+        """The calls without the 4xx, of which a scanner's would make a version look fast."""
+        return max(0, self.calls - self.signs.get("4xx", 0))
 
     @property
     def p95_ms(self) -> float:
         """The duration that 95 % of the calls did not exceed; 0 without calls."""
-        tail = _TAIL * sum(self.latencies.values())
+        tail = signs.TAIL * (self.served or self.calls)
         for duration_ms in sorted(self.latencies, reverse=True):
             if (tail := tail - self.latencies[duration_ms]) < 0:
                 return duration_ms
@@ -98,7 +128,8 @@ class CallSum(Record):
             failed=self.failed,
             slow=self.slow,
             p95_ms=self.p95_ms,
-            failing_at_most=min(1.0, _at_most(self.failed) / (self.calls or 1)),
+            failing_at_most=min(1.0, signs.at_most(self.failed) / (self.calls or 1)),
+            signs=self.signs,
         )
 
 
@@ -111,86 +142,140 @@ class Tally(Record):
     )
     new: CallSum = Field(default_factory=CallSum)
     old: CallSum = Field(default_factory=CallSum)
-    failing: list[float] = [1.0] * len(_WORSE)
-    slowing: list[float] = [1.0] * len(_WORSE)
+    failing: list[float] = _NO_EVIDENCE
+    slowing: list[float] = _NO_EVIDENCE
+    scores: dict[str, list[float]] = Field(default={}, description="those of the other signs")
+    baseline_intervals: int = Field(default=0, description="from its first call on")
+    baseline_has_gaps: bool = Field(default=False, description="whether one of them had no call")
+    baseline_has_signs: bool = Field(default=False, description="whether all of them had signs")
+    silent_ms: int = Field(default=0, description="for how long the new version has ended no call")
+    missed: float = Field(default=0, description="the calls that it should have ended by then")
 
     @property
     def is_calm(self) -> bool:
         """Whether there is little evidence against the new version."""
-        return max(_mean(self.failing), _mean(self.slowing)) < _CALM
+        return all(signs.mean(self._scores(each)) < _CALM for each in signs.TESTS)
+
+    def looks_worse(self, given: Circumstances) -> bool:
+        """Whether the calls so far speak against the new version, though they prove nothing."""
+        for sign in ("failing", "4xx", "dependencies", "error-logs"):
+            new = self.new.side(sign, given.new_instances)
+            old = self.old.side(sign, given.old_instances)
+            odds = new.calls / old.calls if sign == "failing" else signs.fair_odds(new, old)
+            is_worse = new.bad >= _DOUBTFUL_SHARE * new.calls and new.bad > 2 * odds * old.bad
+            if is_worse and sign not in given.ignored:
+                return True
+        return False
 
     def copied(self) -> Tally:
         """Return a copy that shares nothing that `add` changes."""
         sums = {
-            name: each.model_copy(update={"latencies": dict(each.latencies)})
-            for name, each in (("new", self.new), ("old", self.old))
+            name: e.model_copy(update={"latencies": dict(e.latencies), "signs": dict(e.signs)})
+            for name, e in (("new", self.new), ("old", self.old))
         }
-        return self.model_copy(update=sums)
+        return self.model_copy(update={**sums, "scores": dict(self.scores)})
 
-    def add(self, interval: Interval, *, is_cold: bool = False) -> Strike | None:
-        """Add an interval; return why the new version must lose its traffic, if it must.
-
-        `is_cold` excuses slow calls, as those of instances that have just started.
-        """
-        start_ms, new, old = interval
-        self.through_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
+    def add(self, interval: Interval, given: Circumstances) -> SignName | None:
+        """Add an interval; return the sign by which the new version must lose its traffic."""
+        self.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
         if self.through_ms <= self.baseline_until_ms:
-            self.old.add(old)
+            self._add_to_baseline(interval, given)
             return None
-        self.new.add(new)
+        new, old = self._add_to_sums(interval, given)
+        unknown = () if self._has_signs(interval) else signs.COUNTED
+        expected = self._expected(interval, given.share)
+        for sign, test in signs.TESTS.items():
+            if sign in given.ignored or sign in unknown:
+                continue
+            if self._has_struck(sign, test(self._comparison(sign, new, old, given, expected))):
+                return sign
+        return "silent" if self._is_silent(interval, given, expected) else None
+
+    # --- counting --------------------------------------------------------------------------
+
+    def _add_to_baseline(self, interval: Interval, given: Circumstances) -> None:
+        if not self.old.calls:
+            self.baseline_intervals, self.baseline_has_gaps = 0, False
+            self.baseline_has_signs = True
+        # Calls of the new version that have passed a comparison belong to the baseline. Without
+        # them, it would lack the users that a sticky split had on that side.
+        sides = (interval.old, interval.new) if given.was_side_by_side else (interval.old,)
+        for each in sides:
+            self.old.add(each)
+        self.baseline_intervals += 1
+        self.baseline_has_gaps |= not any(each.total for each in sides)
+        self.baseline_has_signs &= interval.old.signs is not None
+
+    def _add_to_sums(self, interval: Interval, given: Circumstances) -> tuple[CallSum, CallSum]:
+        """Add an interval to the sums. Return its new calls, and those to compare them with."""
+        new, old = CallSum(), self.old if self.baseline_until_ms else CallSum()
+        new.add(interval.new)
+        self.new.add(interval.new)
         if not self.baseline_until_ms:
-            self.old.add(old)
-        p95_ms = self.old.p95_ms if self.old.calls >= _LATENCY_CALLS_MIN else math.inf
-        slow_ms = max(p95_ms * _SLOWER, p95_ms + _SLOWER_MS)
-        new_slow = 0 if is_cold else _slower(new.latencies, slow_ms)
-        self.new.slow += new_slow
-        if self.baseline_until_ms:
-            # Every interval meets the same baseline, so its chance errors would add up.
-            self.old.slow = _slower(self.old.latencies, slow_ms)
-            old_total = self.old.calls
-            old_failed, old_slow = _at_most(self.old.failed), _at_most(self.old.slow)
+            old.add(interval.old)
+            self.old.add(interval.old)
+        if self.old.served >= _LATENCY_CALLS_MIN and "slow" not in given.ignored:
+            p95_ms = self.old.p95_ms
+            slow_ms = max(p95_ms * _SLOWER, p95_ms + _SLOWER_MS)
+            for each in (new, old):
+                each.slow = sum(n for took_ms, n in each.latencies.items() if took_ms > slow_ms)
+            self.new.slow += new.slow
+            self.old.slow += 0 if self.baseline_until_ms else old.slow
+        return new, old
+
+    def _has_signs(self, interval: Interval) -> bool:
+        is_comparable = self.baseline_has_signs or not self.baseline_until_ms
+        return is_comparable and interval.new.signs is not None
+
+    # --- judging ---------------------------------------------------------------------------
+
+    def _comparison(
+        self, sign: SignName, new: CallSum, old: CallSum, given: Circumstances, expected: float
+    ) -> Comparison:
+        return Comparison(
+            new.side(sign, given.new_instances),
+            old.side(sign, given.old_instances * (self.baseline_intervals or 1)),
+            is_baseline=bool(self.baseline_until_ms),
+            was_side_by_side=given.was_side_by_side,
+            expected=expected,
+        )
+
+    def _scores(self, sign: SignName) -> list[float]:
+        older = {"failing": self.failing, "slow": self.slowing}
+        return older.get(sign) or self.scores.get(sign, _NO_EVIDENCE)
+
+    def _has_struck(self, sign: SignName, evidence: list[float] | None) -> bool:
+        if evidence is None:
+            return False
+        scores = [max(s, 1.0) * e for s, e in zip(self._scores(sign), evidence, strict=True)]
+        if sign == "failing":
+            self.failing = scores
+        elif sign == "slow":
+            self.slowing = scores
+        elif max(scores) > 1:
+            self.scores[sign] = scores
         else:
-            old_total, old_failed, old_slow = old.total, old.failed, _slower(old.latencies, slow_ms)
-            self.old.slow += 0 if is_cold else int(old_slow)
-        if not (new.total and old_total):
-            return None
+            self.scores.pop(sign, None)
+        return signs.mean(scores) >= signs.STRIKE
 
-        odds = new.total / old_total
-        failing = _evidence(new.failed, old_failed, _FAILED_TOLERATED * odds)
-        self.failing = self._scored(self.failing, failing)
-        is_grave = new.failed >= max(_GRAVE_CALLS, new.total / 2) and _mean(failing) > _STRIKE
-        if is_grave or _mean(self.failing) >= _STRIKE:
-            return "failing"
-        if not is_cold and slow_ms < math.inf:
-            slowing = _evidence(new_slow, old_slow, _SLOW_TOLERATED * odds)
-            if new_slow < _TAIL * new.total:
-                # With many calls, even a harmless difference far out in the tail is significant.
-                slowing = [min(each, 1.0) for each in slowing]
-            self.slowing = self._scored(self.slowing, slowing)
-        return "slow" if _mean(self.slowing) >= _STRIKE else None
+    def _is_silent(self, interval: Interval, given: Circumstances, expected: float) -> bool:
+        """Whether calls are sent to the new version and none ends, while the old version's did."""
+        counted = interval.new.signs or {}
+        if interval.new.total or counted.get("ejected"):
+            self.silent_ms, self.missed = 0, 0
+            return False
+        if "silent" in given.ignored or not self.old.calls:
+            return False
+        if overdue := max(counted.get("waiting", 0), expected):
+            self.silent_ms += limits.ROLLOUT_INTERVAL_MS
+            self.missed += overdue
+        # The first long polls and streams of a sound version end late too.
+        patience_ms = max(_SILENCE_MS_MIN, given.patience_ms, math.ceil(2 * self.old.p95_ms))
+        return self.missed >= _MISSED_CALLS and self.silent_ms >= patience_ms
 
-    def _scored(self, scores: list[float], evidence: list[float]) -> list[float]:
-        most = _BASELINE_EVIDENCE_MAX if self.baseline_until_ms else _EVIDENCE_MAX
-        return [max(s, 1.0) * min(e, most) for s, e in zip(scores, evidence, strict=True)]
-
-
-def _evidence(new_bad: float, old_bad: float, odds: float) -> list[float]:
-    """Return the likelihood ratio of each guess. `odds` is the tolerated new_bad : old_bad."""
-    logarithms = (
-        new_bad * math.log(worse) - (new_bad + old_bad) * math.log((1 + worse * odds) / (1 + odds))
-        for worse in _WORSE
-    )
-    return [math.exp(max(-30.0, min(each, 30.0))) for each in logarithms]
-
-
-def _mean(values: list[float]) -> float:
-    return sum(values) / len(values)
-
-
-def _slower(latencies: Mapping[float, int], slow_ms: float) -> int:
-    return sum(count for duration_ms, count in latencies.items() if duration_ms > slow_ms)
-
-
-def _at_most(events: int) -> float:
-    """Return the upper end of the 95 % score interval for the mean of a count."""
-    return events + 1.92 + 1.96 * math.sqrt(events + 0.96)
+    def _expected(self, interval: Interval, share: float) -> float:
+        """Return how many calls the new version's share should have brought in an interval."""
+        if share < 1:
+            return interval.old.total * share / (1 - share)
+        is_steady = self.baseline_intervals and not self.baseline_has_gaps
+        return self.old.calls / self.baseline_intervals if is_steady else 0.0

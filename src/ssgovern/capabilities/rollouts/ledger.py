@@ -25,6 +25,8 @@ R = TypeVar("R", bound=Record)
 NEWEST, _PAST = "ssg-rollouts/", "ssg-rollouts-past/"
 ACTIVE = "active"
 """The label of an item whose rollout needs a driver."""
+KEEPING_OUT = "keeping-out"
+"""The label of one that needs a driver only for the versions that it keeps out."""
 _PAST_EVENTS_MAX = 20
 
 
@@ -61,8 +63,9 @@ class RolloutLedger:
 
     async def write(self, rollout: Rollout, if_version: int) -> int:
         """Store a service's newest rollout; return the item's new version."""
-        is_active = rollout.state != "proposed" and not (rollout.is_tidy and rollout.is_told)
-        labels = {ACTIVE: "true"} if is_active else {}
+        labels = {ACTIVE: "true"}
+        if rollout.only_keeps_out:
+            labels = {KEEPING_OUT: "true"} if rollout.kept_out or rollout.admitted else {}
         return await self._write(item_of(rollout.key), rollout, if_version, labels)
 
     async def compact(self, key: ServiceKey) -> None:
@@ -80,9 +83,8 @@ class RolloutLedger:
         version, found = await self._read(_PastRollouts, item)
         older = [e for e in (found.rollouts if found else ()) if e.number < rollout.number]
         events = rollout.events[:1] + rollout.events[1:][-_PAST_EVENTS_MAX:]
-        summary = rollout.model_copy(
-            update={"events": events, "tally": Tally(), "disabled": {}, "weights": {}, "cohort": []}
-        )
+        marks: dict[str, object] = {"disabled": {}, "weights": {}, "cohort": [], "kept_out": []}
+        summary = rollout.model_copy(update={"events": events, "tally": Tally(), **marks})
         kept = _PastRollouts(rollouts=[summary, *older][: limits.ROLLOUT_HISTORY_MAX])
         await self._write(item, kept, version, {})
 

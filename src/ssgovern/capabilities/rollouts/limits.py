@@ -18,6 +18,14 @@ ROLLOUT_LEASE_MS = 300_000
 ROLLOUT_RENEWAL_MS = 60_000
 ROLLOUT_BASELINE_MS = 600_000
 """With all traffic on the new version, it is compared with this much of the time before."""
+ROLLOUT_READ_MS = 150_000
+"""The longest range of counts that one round reads, so that their parsing cannot stall a node."""
+ROLLOUT_REST_MS = 60_000
+"""A driver that only keeps versions out looks at the instances alone, for at most this long."""
+ROLLOUT_KEPT_OUT_MAX = 50
+"""The newest rolled-back versions that stay out."""
+ROLLOUT_OUTSIDERS_MAX = 10_000
+"""The names of instances in lanes and of copies that a driver remembers after they have left."""
 ROLLOUT_STEPS_MAX = 20
 ROLLOUT_ALARMS_MAX = 20
 ROLLOUT_EVENTS_MAX = 100

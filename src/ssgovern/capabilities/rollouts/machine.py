@@ -3,10 +3,10 @@
 The machine has no effects. Rules, marks and trials are derived from its state (`steering`), so a
 driver can take over at any point.
 
-Invariants: a step passes only on counts or by a person's command. The judge runs in every state
-with traffic. A decided outcome never changes. The wanted number of a version's instances falls only
-after all callers that acknowledge have left it, the others have had the grace period, and the
-other version has a healthy instance.
+Invariants: a step passes only on counts, by a person's command, or if no old instance is healthy.
+The judge runs in every state with traffic. A decided outcome never changes. The wanted number of a
+version's instances falls only after all callers that acknowledge have left it, the others have had
+the grace period, and the other version has a healthy instance.
 """
 
 from __future__ import annotations
@@ -15,16 +15,18 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judge import Calls, Interval, Strike, Tally
+from ssgovern.capabilities.rollouts.judge import Calls, Circumstances, Interval, Tally
 from ssgovern.capabilities.rollouts.model import (
     ALL,
+    ROLLED_BACK,
     Cause,
     Rollout,
     RolloutEvent,
     State,
     Wait,
 )
-from ssgovern.errors import RevisionConflictError
+from ssgovern.capabilities.rollouts.signs import SignName
+from ssgovern.errors import NotFoundError, RevisionConflictError
 
 Command = Literal["approve", "promote", "promote-all", "hold", "abort"]
 
@@ -33,6 +35,8 @@ _PAUSE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 """So that no call of the first try is counted in the second."""
 _QUIET_STEPS = 2.5
 """A step with few calls widens after this many times its usual length."""
+_STALLED_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+"""A step is stalled this long after a quiet one would have widened."""
 
 
 class Seen(NamedTuple):
@@ -50,6 +54,8 @@ class Seen(NamedTuple):
     """Why counts cannot be read."""
     veto: tuple[Cause, str] | None = None
     """A reason to roll back at once."""
+    sighted_ms: int = 0
+    """Since when counts could be read. Earlier ones may have been lost with their collector."""
 
 
 def propose(rollout: Rollout, now_ms: int, by: str) -> None:
@@ -61,7 +67,9 @@ def propose(rollout: Rollout, now_ms: int, by: str) -> None:
 def begin(rollout: Rollout, now_ms: int, by: str, cause: Cause = "") -> None:
     """Start a rollout that needs no further approval."""
     rollout.baseline_from_ms = now_ms - limits.ROLLOUT_BASELINE_MS
-    rollout.wanted_old = rollout.old_instances
+    rollout.wanted_old = rollout.old_instances if rollout.old_versions or rollout.plan.config else 0
+    rivals = (rollout.plan.to, *rollout.old_versions)
+    rollout.kept_out = [each for each in rollout.kept_out if each not in rivals]
     _reset_judge(rollout, now_ms)
     _enter(rollout, "starting", now_ms, cause, by=by)
 
@@ -74,7 +82,7 @@ def needs_acknowledgement(rollout: Rollout) -> bool:
 
 def needs_counts(rollout: Rollout) -> bool:
     """Whether `advance` will look at `Seen.counts`."""
-    return not rollout.is_decided
+    return not rollout.is_decided and not rollout.is_alone
 
 
 def advance(rollout: Rollout, seen: Seen) -> None:
@@ -82,10 +90,13 @@ def advance(rollout: Rollout, seen: Seen) -> None:
     rollout.running_new, rollout.running_old = seen.new, seen.old
     assert rollout.state != "proposed", "nobody drives a rollout before its approval"
     _wait(rollout, "")
+    _keep_out(rollout)
     if rollout.state in ("retiring", "reverting"):
         _leave(rollout, seen)
-    elif not needs_counts(rollout):
+    elif rollout.is_decided:
         return
+    elif rollout.is_alone:
+        _proceed_alone(rollout, seen)
     elif seen.veto is not None:
         _decide(rollout, "reverting", seen.now_ms, *seen.veto)
     elif rollout.state == "withdrawn":
@@ -126,6 +137,38 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
         _promote(rollout, now_ms, by, to_the_end=command == "promote-all")
 
 
+def admit(rollout: Rollout, version: str) -> None:
+    """Let in a version that is kept out, by default the only one. Raises if there is none."""
+    if not rollout.is_over:
+        raise RevisionConflictError(
+            f"rollout {rollout.number} is {rollout.state}: let it end first"
+        )
+    _keep_out(rollout)
+    out = rollout.kept_out
+    version = version or (out[0] if len(out) == 1 else "")
+    if version not in out:
+        choice = f"name one of {', '.join(out)}" if out else "no version is kept out"
+        raise NotFoundError(f"cannot admit {version or 'a version'}: {choice}")
+    rollout.kept_out = [each for each in out if each != version]
+    rollout.admitted.append(version)
+    rollout.is_tidy |= version == rollout.plan.to
+
+
+def is_stalled(rollout: Rollout, now_ms: int) -> bool:
+    """Whether the rollout has waited so long for evidence or callers that a person should know."""
+    if rollout.is_on_hold or rollout.waits_for in ("", "approval", "instances", "time"):
+        return False
+    if rollout.state == "withdrawn":
+        return rollout.events[-1].cause == "unjudged" or _has_waited(rollout, now_ms, 1)
+    has_half = rollout.tally.new.calls - rollout.step_from_calls >= rollout.plan.calls / 2
+    return _has_waited(rollout, now_ms, 3 if rollout.waits_for == "calls" and has_half else 1)
+
+
+def _has_waited(rollout: Rollout, now_ms: int, times: int) -> bool:
+    quiet_ms = 1000 * _QUIET_STEPS * rollout.plan.step_s
+    return now_ms - rollout.since_ms > times * quiet_ms + _STALLED_MS
+
+
 def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> None:
     if rollout.state in ("starting", "preparing", "withdrawn") and not to_the_end:
         raise RevisionConflictError(
@@ -146,6 +189,30 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
 # --- moving on -----------------------------------------------------------------------------
 
 
+def _proceed_alone(rollout: Rollout, seen: Seen) -> None:
+    """Without an old version, callers use the new one anyway: only wait for its instances."""
+    now_ms = seen.now_ms
+    if rollout.state == "starting" and seen.behind is not None:
+        _wait(rollout, *seen.behind)
+    elif rollout.state == "starting":
+        _prepare(rollout, len(rollout.plan.steps) - 1, now_ms)
+    elif seen.new < rollout.wanted_new:
+        _await_instances(rollout, now_ms)
+    elif seen.old:
+        rollout.is_alone = False
+        rollout.old_instances = rollout.wanted_old = max(seen.old, rollout.old_instances)
+        is_forced = any(each.cause == "promoted" for each in rollout.events)
+        _prepare(rollout, rollout.step if is_forced else 0, now_ms)
+    elif not rollout.is_on_hold:
+        _decide(rollout, "retiring", now_ms)
+
+
+def _await_instances(rollout: Rollout, now_ms: int) -> None:
+    _wait(rollout, "instances")
+    if not rollout.is_on_hold and now_ms - rollout.since_ms >= 1000 * rollout.plan.ready_s:
+        _decide(rollout, "reverting", now_ms, "not-ready")
+
+
 def _proceed(rollout: Rollout, seen: Seen) -> None:
     now_ms, step = seen.now_ms, rollout.plan.steps[rollout.step]
     if rollout.state in ("starting", "shifting") and seen.behind is not None:
@@ -157,9 +224,7 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
     elif rollout.state == "shifting":
         _enter(rollout, "watching" if step == ALL else "judging", now_ms)
     elif rollout.state == "preparing" and seen.new < rollout.wanted_new:
-        _wait(rollout, "instances")
-        if not rollout.is_on_hold and now_ms - rollout.since_ms >= 1000 * rollout.plan.ready_s:
-            _decide(rollout, "reverting", now_ms, "not-ready")
+        _await_instances(rollout, now_ms)
     elif rollout.state == "held":
         return
     elif seen.blind and not (step == ALL and not rollout.plan.watch_s):
@@ -196,7 +261,8 @@ def _lacks(rollout: Rollout) -> Wait:
     is_compared = tally.old.calls and (is_all or rollout.running_old)
     if calls < (1 if is_quiet else plan.calls) or not is_compared:
         return "calls"
-    return "" if tally.is_calm else "doubt"
+    is_suspect = calls < plan.calls and tally.looks_worse(_circumstances(rollout))
+    return "doubt" if is_suspect or not tally.is_calm else ""
 
 
 def _prepare(
@@ -235,12 +301,12 @@ def _shift(rollout: Rollout, percent: float, now_ms: int) -> None:
 def _has_struck(rollout: Rollout, seen: Seen) -> bool:
     """Judge the new counts, and withdraw the new version if they speak against it."""
     now_ms = seen.now_ms
-    cause: Cause | None = None
-    tally = rollout.tally
+    sign, tally = None, rollout.tally
     if seen.counts is not None:
         if rollout.until_ms - now_ms <= limits.ROLLOUT_LEASE_MS - limits.ROLLOUT_RENEWAL_MS:
             rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
-        cause, tally = _judged(rollout, seen.counts, now_ms)
+        sign, tally = _judged(rollout, seen, seen.counts)
+    cause: Cause = "" if sign is None else "slow" if sign == "slow" else "failing"
     # A loss that hits the old version too, as a failed machine room does, blames neither.
     if not cause and seen.new < rollout.needed and seen.old >= _old_needed(rollout):
         cause = "instances-lost"
@@ -250,12 +316,13 @@ def _has_struck(rollout: Rollout, seen: Seen) -> bool:
     rollout.tally = tally
     if rollout.strikes >= _STRIKES_MAX:
         _decide(rollout, "reverting", now_ms, cause)
-        return True
-    if rollout.percent == ALL:
-        # A baseline cannot tell a bad version from an outage, so compare side by side again.
-        shares = [n for n, each in enumerate(rollout.plan.steps[:-1]) if each != "confirm"]
-        rollout.step = shares[-1] if shares else rollout.step
-    _withdraw(rollout, now_ms, cause)
+    else:
+        if rollout.percent == ALL:
+            # A baseline cannot tell a bad version from an outage, so compare side by side again.
+            shares = [n for n, each in enumerate(rollout.plan.steps[:-1]) if each != "confirm"]
+            rollout.step = shares[-1] if shares else rollout.step
+        _withdraw(rollout, now_ms, cause)
+    rollout.events[-1].sign = sign or ""
     return True
 
 
@@ -264,32 +331,64 @@ def _old_needed(rollout: Rollout) -> int:
 
 
 def _judged(
-    rollout: Rollout, counts: Sequence[Interval], now_ms: int
-) -> tuple[Strike | None, Tally]:
+    rollout: Rollout, seen: Seen, counts: Sequence[Interval]
+) -> tuple[SignName | None, Tally]:
     """Add complete intervals to the tally. Incomplete ones can strike, but are not kept."""
-    tally, plan = rollout.tally, rollout.plan
-    complete_ms = now_ms - limits.ROLLOUT_LAG_MS - limits.ROLLOUT_INTERVAL_MS
-    warm_ms = rollout.shifted_ms + 500 * plan.step_s
-    # Calls of the new version that have passed a comparison belong to the baseline. Without them,
-    # it would lack the users that a sticky split had on that side.
-    is_pooled = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
+    tally, usual = rollout.tally, _circumstances(rollout)
     for interval in counts:
-        start_ms, new, old = interval
+        start_ms = interval.start_ms
         end_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
         if start_ms < tally.through_ms:
             continue
-        if plan.config and start_ms < rollout.shifted_ms and end_ms > tally.baseline_until_ms:
-            # The cohort did not have the new version for all of this interval.
-            new = old = Calls()
-        if start_ms > complete_ms and tally is rollout.tally:
-            tally = tally.copied()
-        if is_pooled and end_ms <= tally.baseline_until_ms:
-            tally.add(Interval(start_ms, Calls(), new))
-        if strike := tally.add(
-            Interval(start_ms, new, old), is_cold=rollout.shifted_ms < end_ms <= warm_ms
+        if (
+            rollout.plan.config
+            and start_ms < rollout.shifted_ms
+            and end_ms > tally.baseline_until_ms
         ):
-            return strike, tally
+            # The cohort did not have the new version for all of this interval.
+            interval = Interval(start_ms, Calls(), Calls())
+        is_complete = end_ms <= seen.now_ms - limits.ROLLOUT_LAG_MS
+        if not is_complete and tally is rollout.tally:
+            tally = tally.copied()
+        excused = _excused(rollout, end_ms)
+        # Calls may be missing from an interval for other reasons than the new version.
+        is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms)
+        if not (is_whole and is_complete):
+            excused.append("silent")
+        given = usual._replace(ignored=[*usual.ignored, *excused], share=usual.share * is_whole)
+        if sign := tally.add(interval, given):
+            return sign, tally
     return None, tally
+
+
+def _circumstances(rollout: Rollout) -> Circumstances:
+    plan = rollout.plan
+    # A few sticky users, or a balancer's hash, may all choose the old version.
+    is_drawn = rollout.percent == ALL or not (plan.sticky or plan.config)
+    has_slow_callers = any(each.kind == "callers" for each in rollout.warnings)
+    return Circumstances(
+        new_instances=rollout.running_new or 1,
+        old_instances=rollout.running_old or rollout.old_instances or 1,
+        ignored=plan.ignore,
+        share=rollout.percent / ALL if is_drawn and rollout.state != "shifting" else 0.0,
+        patience_ms=1000 * plan.grace_s if has_slow_callers else 0,
+        was_side_by_side=bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1]),
+    )
+
+
+def _excused(rollout: Rollout, end_ms: int) -> list[SignName]:
+    """Return the signs that an interval cannot hold against the new version."""
+    if not rollout.percent:
+        return ["silent", "ejected", "dependencies", "error-logs"]
+    excused: list[SignName] = []
+    if rollout.shifted_ms < end_ms <= rollout.shifted_ms + 500 * rollout.plan.step_s:
+        # Instances that have just started are slow.
+        excused.append("slow")
+    is_starting = rollout.state == "preparing" and rollout.running_new < rollout.wanted_new
+    if is_starting or end_ms <= rollout.shifted_ms:
+        # Every version logs some errors while it starts, but only the new one starts now.
+        excused += ["dependencies", "error-logs"]
+    return excused
 
 
 def _withdraw(rollout: Rollout, now_ms: int, cause: Cause) -> None:
@@ -329,13 +428,21 @@ def _decide(
     if was_proposed:
         # Nobody has approved that it changes anything.
         rollout.state, rollout.is_tidy, rollout.is_told = "rolled-back", True, True
+    _keep_out(rollout)
+
+
+def _keep_out(rollout: Rollout) -> None:
+    """Keep a rolled-back version out, also one that an older node has rolled back."""
+    to = rollout.plan.to
+    if to and rollout.state in ROLLED_BACK and not rollout.is_tidy and to not in rollout.kept_out:
+        rollout.kept_out = [*rollout.kept_out, to][-limits.ROLLOUT_KEPT_OUT_MAX :]
 
 
 def _leave(rollout: Rollout, seen: Seen) -> None:
     is_promoted = rollout.state == "retiring"
     winners, losers = (seen.new, seen.old) if is_promoted else (seen.old, seen.new)
     has_callers = not rollout.plan.config and losers
-    if has_callers and not winners and rollout.needs_winner:
+    if has_callers and not winners and rollout.needs_winner and rollout.old_versions:
         # Callers fall back to the loser, so they have to leave it again later.
         rollout.acknowledged_ms = 0
         _wait(rollout, "winner")

@@ -9,6 +9,7 @@ from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judge import CallSummary, Record, Tally
+from ssgovern.capabilities.rollouts.signs import SignName
 from ssgovern.model import ServiceKey
 
 State = Literal[
@@ -25,6 +26,7 @@ State = Literal[
     "done",
     "rolled-back",
 ]
+# Older nodes and commands cannot read a rollout with a state, cause or wait that they do not know.
 Cause = Literal[
     "",
     "failing",
@@ -73,6 +75,9 @@ class RolloutPlan(Record):
         max_length=limits.ROLLOUT_ALARMS_MAX,
         description="alarms, as NAME or SERVICE/NAME, that roll it back when they fire",
     )
+    ignore: list[SignName] = Field(
+        default=[], max_length=20, description="signs that this release changes on purpose"
+    )
     instances: int = Field(
         default=0, ge=0, le=100_000, description="new instances for all traffic; 0: as many as old"
     )
@@ -91,6 +96,7 @@ class RolloutEvent(Record):
     percent: float = Field(description="the new version's share of the traffic from then on")
     cause: Cause = ""
     detail: str = Field(default="", description="the alarm, or a program's objection")
+    sign: str = Field(default="", description="the sign behind the cause `failing` or `slow`")
     by: str = Field(default="", description="the person; empty for the rollout itself")
     new: CallSummary | None = Field(default=None, description="the counts behind a verdict")
     old: CallSummary | None = None
@@ -119,6 +125,11 @@ class Rollout(Record):
     old_config: int = Field(default=0, description="the item's version at the start")
     new_config: int = Field(default=0, description="the item's version that is rolled out")
     warnings: list[RolloutWarning] = Field(default=[])
+    cautions: dict[str, str] = Field(default={}, description="further warnings, with their details")
+    is_alone: bool = Field(default=False, description="whether no healthy old version is compared")
+    kept_out: list[str] = Field(
+        default=[], description="rolled-back versions that get no calls until they are admitted"
+    )
 
     state: State
     since_ms: int
@@ -147,7 +158,11 @@ class Rollout(Record):
     disabled: dict[str, str] = Field(default={}, description="the versions of those it disabled")
     weights: dict[str, float] = Field(default={}, description="the weights that it has replaced")
     is_told: bool = Field(default=False, description="whether its outcome went to the receivers")
-    is_tidy: bool = Field(default=False, description="whether its rule and marks are gone")
+    told_steps: list[int] = Field(default=[], description="the steps whose stall went to them")
+    admitted: list[str] = Field(default=[], description="versions whose marks are being removed")
+    is_tidy: bool = Field(
+        default=False, description="whether its rule and marks are gone, but for `kept_out`"
+    )
 
     @property
     def key(self) -> ServiceKey:
@@ -168,6 +183,11 @@ class Rollout(Record):
     def verdict(self) -> RolloutEvent | None:
         """The event that fixed the outcome."""
         return next((e for e in self.events if e.state in ("retiring", "reverting")), None)
+
+    @property
+    def only_keeps_out(self) -> bool:
+        """Whether `kept_out` and `admitted` are all that a driver has to act on."""
+        return self.state == "proposed" or (self.is_tidy and self.is_told)
 
     def instances_for(self, percent: float) -> int:
         """Return the number of new instances that a share of the traffic needs."""

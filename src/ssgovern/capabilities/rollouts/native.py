@@ -28,7 +28,8 @@ async def _audited(
     except PermissionDeniedError as error:
         call.note("/".join(key), action=action, error=error)
         raise
-    call.note("/".join(key), action=action, detail=wording.title(rollout))
+    detail = rollout.admitted[-1] if action == "admit" else wording.title(rollout)
+    call.note("/".join(key), action=action, detail=detail)
     return rollout
 
 

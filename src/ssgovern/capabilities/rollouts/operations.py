@@ -24,7 +24,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
 from ssgovern.service.access import person_of
-from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS
+from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 
 _WRITE_TRIES = 5
 _RECENT_MS = 86_400_000
@@ -65,7 +65,8 @@ class RolloutOperations:
     async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
         """Start a rollout, and wait a moment for callers to have its first rule.
 
-        If a rollout with the same plan is running, return that one.
+        If the last rollout has the same plan and is running, or has promoted this version, return
+        that one.
         """
         return await self._stored(partial(self._start, key, asked))
 
@@ -81,9 +82,13 @@ class RolloutOperations:
         if service.registry.placement.apply_version < APPLY_VERSION_WITH_MARKS:
             raise UnsupportedTypeError("not every node can drive rollouts yet: upgrade all")
         last = None if found is None else found.rollout
-        if found is not None and last is not None and not last.is_over:
-            if last.plan == plan and not last.is_decided:
-                return found
+        now_ms = service.runtime.wall_ms()
+        registry = await service.cluster.registry(key.namespace)
+        instances = await starting.instances_of(key, registry, now_ms)
+        if found is not None and starting.is_repeat(found.rollout, plan, instances):
+            return found
+        # A rollout that waits for a healthy instance of its winner must not keep a hotfix away.
+        if last is not None and not last.is_over and last.waits_for != "winner":
             raise RevisionConflictError(
                 f"rollout {last.number} of {key.service} is {last.state}: wait for it with "
                 f"`ss-govern rollout status {key.service} --wait`, or abort it"
@@ -92,7 +97,6 @@ class RolloutOperations:
             raise RevisionConflictError(
                 f"instances that lost rollout {last.number} of {key.service} still run: stop them"
             )
-        now_ms = service.runtime.wall_ms()
         rollout = Rollout(
             **key._asdict(),
             number=1 if last is None else last.number + 1,
@@ -104,9 +108,12 @@ class RolloutOperations:
             since_ms=now_ms,
             disabled={} if last is None else last.disabled,
             weights={} if last is None else last.weights,
+            kept_out=[] if last is None else last.kept_out,
+            admitted=[] if last is None else last.admitted,
         )
-        registry = await service.cluster.registry(key.namespace)
-        is_approved = await starting.survey(rollout, registry, service.observer)
+        is_approved = await starting.survey(rollout, last, instances, registry, service.observer)
+        if plan.ignore or rollout.is_alone:
+            self._check_upgraded("ignore a sign" if plan.ignore else "do without an old version")
         if is_approved or not service.config.is_protected(_item_of(key, plan)):
             machine.begin(rollout, now_ms, self._caller)
         else:
@@ -122,7 +129,11 @@ class RolloutOperations:
             found = await self._newest(key)
             self._check_command(found.rollout, asked)
             now_ms = self._service.runtime.wall_ms()
-            machine.obey(found.rollout, asked.command, self._caller, now_ms)
+            if asked.command == "admit":
+                self._check_upgraded("admit a version")
+                machine.admit(found.rollout, asked.version)
+            else:
+                machine.obey(found.rollout, asked.command, self._caller, now_ms)
             return found
 
         return await self._stored(obey)
@@ -140,14 +151,27 @@ class RolloutOperations:
                 return await self._started(rollout)
         raise AssertionError("the last try returns or raises")
 
+    def _check_upgraded(self, what: str) -> None:
+        """An older node may become the driver, and would drop the fields that it does not know."""
+        if self._service.registry.placement.apply_version < APPLY_VERSION_WITH_SIGNS:
+            raise UnsupportedTypeError(f"not every node can {what} yet: upgrade all")
+
     def _check_command(self, rollout: Rollout, asked: bodies.RolloutCommandAsk) -> None:
         is_approval = asked.command == "approve"
         item = _item_of(rollout.key, rollout.plan)
+        if asked.command == "admit":
+            item = _item_of(rollout.key, RolloutPlan())
+            self._check("write", rollout.key)
         try:
             self._check("config-approve" if is_approval else "config-publish", item)
         except PermissionDeniedError:
             if asked.command != "abort" or not self._may_abort(rollout, item):
                 raise
+        if asked.command == "admit" and self._service.config.is_protected(item):
+            raise PermissionDeniedError(
+                "the service's rules need approval: let the version in with a rollout to it",
+                action="config-approve",
+            )
         if is_approval and person_of(self._caller) == person_of(rollout.author):
             raise PermissionDeniedError(
                 "somebody else has to approve your rollout", action="config-approve"

@@ -16,7 +16,7 @@ from ssgovern.capabilities.configuration.item import CONFIG, Item
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.driver import RolloutDriver
-from ssgovern.capabilities.rollouts.ledger import ACTIVE, NEWEST, RolloutLedger
+from ssgovern.capabilities.rollouts.ledger import ACTIVE, KEEPING_OUT, NEWEST, RolloutLedger
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.observing import Observer, TelemetryObserver
 from ssgovern.capabilities.rollouts.steering import author_of
@@ -76,7 +76,7 @@ class RolloutService:
         )
         while self._is_mine(topic):
             try:
-                await driver.run_round()
+                await driver.run_round(self._active[topic][0])
             except Exception:
                 # The node's other work goes on, and callers fall back when the rule ends.
                 _logger.exception("driving the rollout in %s failed", topic.service)
@@ -95,8 +95,8 @@ class RolloutService:
         if not isinstance(item, Item):
             return False
         if self._active.get(topic, (0, False))[0] != item.revision:
-            present = item.present
-            self._active[topic] = item.revision, present is not None and ACTIVE in present.labels
+            labels = () if item.present is None else item.present.labels
+            self._active[topic] = item.revision, ACTIVE in labels or KEEPING_OUT in labels
         if self._active[topic][1]:
             with suppress(SsGovernError):
                 self.registry.placement.check_write(shard_of(*topic))

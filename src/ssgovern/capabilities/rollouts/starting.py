@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from itertools import pairwise
 
 from ssgovern.capabilities.rollouts import limits, machine, steering
 from ssgovern.capabilities.rollouts.model import (
     ALL,
     AWAITING_ROLLOUT,
+    PROMOTED,
     Rollout,
     RolloutPlan,
     RolloutWarning,
 )
-from ssgovern.capabilities.rollouts.observing import Observer, alarms_named
+from ssgovern.capabilities.rollouts.observing import Observer, Roster, alarms_named
+from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -26,7 +30,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
-from ssgovern.model import check_name
+from ssgovern.model import Instance, ServiceKey, check_name
 
 _NAMED_MAX = 10
 _RECENT_MS = 120_000
@@ -47,32 +51,79 @@ def completed(plan: RolloutPlan) -> RolloutPlan:
     shares = [each for each in steps if each != "confirm"]
     if any(earlier >= later for earlier, later in pairwise(shares)):
         raise InvalidArgumentError("the shares must rise, and 100 % must be last", field="steps")
-    return RolloutPlan.model_validate({**plan.model_dump(), "steps": steps})
+    changed = {"steps": steps, "ignore": sorted({*plan.ignore})}
+    return RolloutPlan.model_validate(plan.model_dump() | changed)
 
 
-async def survey(rollout: Rollout, registry: Registry, observer: Observer) -> bool:
+async def instances_of(key: ServiceKey, registry: Registry, now_ms: int) -> list[Instance]:
+    """Return a service's instances, each with the label of its lane."""
+    lanes = LaneLabels()
+    await lanes.refresh(registry, now_ms / 1000)
+    return [*map(lanes.labelled, await registry.get(key.service, group=key.group))]
+
+
+def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -> bool:
+    """Whether a plan asks for what the last rollout is doing, or has already brought about."""
+    if not last.is_decided:
+        return last.plan == plan
+    if last.state not in PROMOTED or not plan.to or last.plan.to != plan.to:
+        return False
+    versions = {each.version for each in steering.serving(last, instances)} - {*last.kept_out}
+    return plan.to in versions and (not last.is_tidy or versions == {plan.to})
+
+
+async def survey(
+    rollout: Rollout,
+    last: Rollout | None,
+    instances: Sequence[Instance],
+    registry: Registry,
+    observer: Observer,
+) -> bool:
     """Record in a new rollout what runs now, and the warnings. Raises if it cannot work.
 
     Returns whether a second person has already approved it.
     """
-    plan, service = rollout.plan, rollout.service
-    instances = await registry.get(service, group=rollout.group)
+    plan, is_approved = rollout.plan, False
     running = [each for each in steering.serving(rollout, instances) if each.enabled]
-    old = [each for each in running if plan.config or each.version != plan.to]
-    if not old:
-        reason = f"runs only {plan.to} already" if running else "has no healthy instance"
-        raise NotFoundError(f"{service} {reason}, so there is nothing to compare with")
-    rollout.old_instances = len(old)
-    is_approved = False
     if plan.config:
+        if not running:
+            raise NotFoundError(f"{rollout.service} has no healthy instance to try the item on")
+        rollout.old_instances = len(running)
         is_approved = await _survey_item(rollout, registry)
     else:
-        rollout.old_versions = sorted({each.version for each in old})
+        _survey_versions(rollout, last, instances, running)
         await _survey_callers(rollout, registry)
-    await _survey_counts(rollout, observer)
+    if rollout.is_alone:
+        return is_approved
+    if lanes := {each.metadata.get("lane", "") for each in instances} - {""}:
+        rollout.cautions["lanes"] = ", ".join(sorted(lanes)[:_NAMED_MAX])
+    await _survey_counts(rollout, instances, observer)
     if plan.fail_on:
         await _survey_alarms(rollout, registry, observer)
     return is_approved
+
+
+def _survey_versions(
+    rollout: Rollout, last: Rollout | None, listed: Sequence[Instance], running: Sequence[Instance]
+) -> None:
+    to, has_won = rollout.plan.to, last is not None and last.state in PROMOTED
+    lost = {
+        *rollout.kept_out,
+        *(last.old_versions if last and has_won and not last.is_tidy else ()),
+    }
+    # A version that has lost is the old one only if it alone serves.
+    serving = [each for each in running if each.version not in lost] or running
+    if old := [each for each in serving if each.version != to]:
+        rollout.old_instances, rollout.old_versions = len(old), sorted({e.version for e in old})
+        return
+    rollout.is_alone, size = True, 1
+    if last is not None and last.plan.to:
+        # The old version's instances may have crashed, and so be listed no more.
+        rollout.old_versions = sorted({*([last.plan.to] if has_won else last.old_versions)} - {to})
+        size = last.instances_for(ALL) if has_won else last.old_instances
+    steering.note_old_versions(rollout, listed)
+    down = [e for e in listed if steering.takes_part(e) and e.version in rollout.old_versions]
+    rollout.old_instances = max(size, len(down), len(serving))
 
 
 async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
@@ -103,6 +154,8 @@ async def _survey_callers(rollout: Rollout, registry: Registry) -> None:
     store, name = RuleStore(registry, rollout.group), steering.route_of(rollout.service)
     if any(e.name == name and not e.is_of_rollout for e in await store.stored(rollout.service)):
         raise RevisionConflictError(f"rollouts write {name.title}: give yours another `part`")
+    if rollout.is_alone:
+        return
     share = next(each for each in rollout.plan.steps if each != "confirm")
     first = rollout.model_copy(update={"percent": share, "until_ms": rollout.started_ms})
     try:
@@ -114,7 +167,9 @@ async def _survey_callers(rollout: Rollout, registry: Registry) -> None:
         reason = re.sub(r"^rules\[\d+\]\.", "", reason)
         raise InvalidArgumentError(f"the rollout's rule cannot be published: {reason}") from None
     unable = await store.unable(checked.document)
-    named = [f"{e.client.client_name} at {e.client.address}" for e in unable]
+    # A node follows a service for its ports, which are named below if a client has asked there.
+    clients = [each.client for each in unable if each.client.client_name != NODE_CLIENT_NAME]
+    named = [f"{each.client_name} at {each.address}" for each in clients]
     position = (await registry.subscribers(rollout.service, group=rollout.group)).position
     if position is not None:
         wait_s = limits.ROLLOUT_ACKNOWLEDGED_MS / 1000
@@ -128,10 +183,14 @@ async def _survey_callers(rollout: Rollout, registry: Registry) -> None:
         rollout.warnings.append(RolloutWarning(kind="callers", detail=detail))
 
 
-async def _survey_counts(rollout: Rollout, observer: Observer) -> None:
-    now_ms = rollout.started_ms
+async def _survey_counts(
+    rollout: Rollout, instances: Sequence[Instance], observer: Observer
+) -> None:
+    now_ms, roster = rollout.started_ms, Roster()
+    roster.update(instances)
+    since_ms = machine.aligned(now_ms - _RECENT_MS)
     try:
-        counts = await observer.counts(rollout, machine.aligned(now_ms - _RECENT_MS), now_ms)
+        counts = await observer.counts(rollout, roster, since_ms, now_ms)
     except SsGovernError as error:
         failure = UnavailableError(f"the judge needs the counts of calls: {error.message}")
         failure.retry = Retry.NEVER

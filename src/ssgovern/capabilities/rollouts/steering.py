@@ -4,7 +4,7 @@ The driver compares these with what is stored in every round, so an interrupted 
 by whichever driver comes next.
 
 Invariants: a mark is recorded in the rollout before it is set, so none is forgotten. A version's
-instances are disabled only while the other version has a healthy one.
+instances are disabled only while another version has a healthy one.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from typing import NamedTuple
 
 from ssgovern import limits as core_limits
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
+from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
+from ssgovern.capabilities.sites.copies import site_of
 from ssgovern.model import Instance, Status
 
 _ORDER = 1_000
@@ -51,8 +53,16 @@ class Sides(NamedTuple):
     old: list[Instance]
 
 
+def takes_part(instance: Instance) -> bool:
+    """Whether an instance is neither in a lane nor a copy from another site.
+
+    It must have passed `LaneLabels`.
+    """
+    return not instance.metadata.get("lane") and not site_of(SideInstance("", instance))
+
+
 def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:
-    """Return the healthy instances outside of lanes, disregarding the rollout's own marks."""
+    """Return the healthy instances that take part, disregarding the rollout's own marks."""
     return [
         each
         for each in instances
@@ -60,7 +70,7 @@ def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:
         and each.healthy
         and (each.enabled or each.id in rollout.disabled)
         and (each.weight > 0 or each.id in rollout.weights)
-        and not each.metadata.get("lane")
+        and takes_part(each)
     ]
 
 
@@ -76,9 +86,16 @@ def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
     )
 
 
+def note_old_versions(rollout: Rollout, instances: Sequence[Instance]) -> None:
+    """Record the versions that are listed, in a rollout that began without a healthy old one."""
+    listed = {each.version for each in instances if takes_part(each)}
+    others = listed - {rollout.plan.to, *rollout.kept_out}
+    rollout.old_versions = sorted({*rollout.old_versions, *others})
+
+
 def losers(rollout: Rollout, sides: Sides) -> list[Instance]:
     """Return the instances that still need the rule of a decided rollout to keep calls away."""
-    if rollout.plan.config:
+    if rollout.plan.config or rollout.is_tidy:
         return []
     return sides.old if rollout.state in PROMOTED else sides.new
 
@@ -97,30 +114,47 @@ def plan_marks(rollout: Rollout, instances: Sequence[Instance]) -> list[Mark]:
     Marks reach the callers that obey no rules.
     """
     sides = sides_of(rollout, instances)
-    marks = [*_plan_switches(rollout, instances, sides), *_plan_weights(rollout, instances, sides)]
+    marks = _plan_switches(rollout, instances, sides)
+    if rollout.state != "proposed":
+        marks += _plan_weights(rollout, instances, sides)
     return sorted(marks, key=lambda each: each.enabled is False)
 
 
 def _plan_switches(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
-    state = rollout.state
-    is_new_off = not rollout.percent and state != "held" and not rollout.plan.config
-    off, on = (sides.old, sides.new) if state in PROMOTED else (sides.new, sides.old)
-    if not (is_new_off or (state in PROMOTED and not rollout.plan.config)) or not on:
-        off, on = [], [*on, *off]
-    adds = {each.id for each in off} if state in ("withdrawn", "reverting", "retiring") else set()
-    wanted, before = {each.id for each in on}, rollout.disabled
-    rollout.disabled, marks = {}, []
+    is_enabled = _switches_of_sides(rollout, sides) | _switches_of_others(rollout, instances)
+    before, rollout.disabled, marks = rollout.disabled, {}, []
     for each in instances:
-        if each.enabled and each.id in adds:
+        if each.enabled and is_enabled.get(each.id) is False:
             rollout.disabled[each.id] = each.version
             marks.append(Mark(each, enabled=False))
         elif not each.enabled and each.id in before:
             rollout.disabled[each.id] = before[each.id]
             is_replaced = each.version != before[each.id]
-            # In a rollout of configuration, the mark is that of an earlier rollout's loser.
-            if is_replaced or (each.id in wanted and not rollout.plan.config):
+            if is_enabled.get(each.id, is_replaced or not takes_part(each)):
                 marks.append(Mark(each, enabled=True))
     return marks
+
+
+def _switches_of_sides(rollout: Rollout, sides: Sides) -> dict[str, bool]:
+    """Return the instances of both versions that must be enabled or disabled now."""
+    state = rollout.state
+    # In a rollout of configuration, a mark is that of an earlier rollout's loser.
+    if rollout.plan.config or rollout.is_tidy or state == "proposed":
+        return {}
+    off, on = (sides.old, sides.new) if state in PROMOTED else (sides.new, sides.old)
+    if not on or (state not in PROMOTED and (rollout.percent or state == "held")):
+        off, on = [], [*on, *off]
+    off = off if state in ("withdrawn", "reverting", "retiring") else []
+    return {each.id: True for each in on} | {each.id: False for each in off}
+
+
+def _switches_of_others(rollout: Rollout, instances: Sequence[Instance]) -> dict[str, bool]:
+    """Return the same for the versions that are kept out or have just been admitted."""
+    is_needed = all(each.version in rollout.kept_out for each in serving(rollout, instances))
+    switches = dict.fromkeys(rollout.admitted, True) | dict.fromkeys(rollout.kept_out, is_needed)
+    # An instance is disabled before it is healthy, so that no caller finds it in between.
+    known = (each for each in instances if takes_part(each) and each.version in switches)
+    return {each.id: switches[each.version] for each in known}
 
 
 def _plan_weights(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
@@ -145,26 +179,13 @@ def _plan_weights(rollout: Rollout, instances: Sequence[Instance], sides: Sides)
 # --- the route -----------------------------------------------------------------------------
 
 
-def route_text(rollout: Rollout) -> str:
-    """Return the route document that a rollout of a version needs now.
+def route_text(rollout: Rollout, *, has_losers: bool = True) -> str:
+    """Return the route document that a rollout needs now; empty if it needs none.
 
     The new version's share ends by itself at `until`, and the next rule selects the old version.
     """
-    to, olds = rollout.plan.to, rollout.old_versions
-    new = [_pattern(to)]
-    # Instances without a version can be selected only as those that are not new.
-    old = [f"!{_pattern(to)}"] if "" in olds else [_pattern(each) for each in olds]
-    rules: list[dict[str, object]] = []
-    if rollout.state in PROMOTED:
-        # Exclude the loser, so that a third version gets traffic while the rule lasts.
-        rest = {"version": ["*", *(f"!{_pattern(each)}" for each in olds if each)]}
-        rules.append({"name": "not the old version", "to": rest})
-    elif rollout.state in ROLLED_BACK:
-        rules.append({"name": "not the new version", "to": {"version": f"!{_pattern(to)}"}})
-    else:
-        if rollout.percent:
-            rules.append({"name": "new version", **_share(rollout, new, old)})
-        rules.append({"name": "old version", "to": {"version": old}})
+    if not (rules := _rules(rollout, has_losers=has_losers)):
+        return ""
     lines = [
         f"# Rollout {rollout.number} writes this document. Steer it with `ss-govern rollout`.",
         *("kind: route", f"service: {_quoted(rollout.service)}", "part: rollout", "rules:"),
@@ -173,6 +194,26 @@ def route_text(rollout: Rollout) -> str:
         fields = {**rule, "order": _ORDER}.items()
         lines += [f"{' ' if n else '-'} {name}: {_quoted(e)}" for n, (name, e) in enumerate(fields)]
     return "\n".join(lines) + "\n"
+
+
+def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
+    def but(*versions: str) -> list[str]:
+        return [f"!{_pattern(e)}" for e in dict.fromkeys((*versions, *rollout.kept_out)) if e]
+
+    to, olds = rollout.plan.to, rollout.old_versions
+    if rollout.state in ROLLED_BACK and to and not rollout.is_tidy:
+        return [{"name": "not the new version", "to": {"version": but(to)}}]
+    if not (to and olds) or (rollout.is_over and not has_losers):
+        return [{"name": "not rolled back", "to": {"version": but()}}] if but() else []
+    if rollout.state in PROMOTED:
+        # Exclude the loser, so that a third version gets traffic while the rule lasts.
+        return [{"name": "not the old version", "to": {"version": ["*", *but(*olds)]}}]
+    # Instances without a version can be selected only as those that are not new.
+    old = but(to) if "" in olds else [_pattern(each) for each in olds]
+    rules: list[dict[str, object]] = [{"name": "old version", "to": {"version": old}}]
+    if rollout.percent:
+        rules.insert(0, {"name": "new version", **_share(rollout, [_pattern(to)], old)})
+    return rules
 
 
 def _share(rollout: Rollout, new: list[str], old: list[str]) -> dict[str, object]:

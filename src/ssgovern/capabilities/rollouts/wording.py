@@ -14,9 +14,9 @@ from ssgovern.capabilities.rollouts.model import (
     Cause,
     Rollout,
     RolloutEvent,
-    RolloutWarning,
     Wait,
 )
+from ssgovern.capabilities.telemetry.changes.bodies import command_line
 from ssgovern.model import ServiceKey
 
 _STATES = {
@@ -50,6 +50,27 @@ _CAUSES: dict[Cause, tuple[str, str]] = {
     "hold": ("put on hold", "已暂停"),
     "resumed": ("resumed", "已继续"),
 }
+_SIGNS = {
+    "failing": _CAUSES["failing"],
+    "slow": _CAUSES["slow"],
+    "silent": (
+        "calls were sent to {new}, and none was seen to end",
+        "调用已发往 {new}，但没有看到任何一次结束",
+    ),
+    "ejected": ("callers have ejected instances of {new}", "调用方摘除了 {new} 的实例"),
+    "4xx": ("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
+    "dependencies": (
+        "the calls that {new} makes fail more often than those of {old}",
+        "{new} 发出的调用比 {old} 的更常失败",
+    ),
+    "error-logs": ("{new} logs more errors than {old}", "{new} 的错误日志多于 {old}"),
+}
+_SIGN_COUNTS = {
+    "4xx": ("{} answered with 4xx", "{} 次应答为 4xx"),
+    "dependencies": ("{} of its own calls failed", "它发出的调用有 {} 次失败"),
+    "error-logs": ("{} error lines", "{} 行错误日志"),
+    "ejected": ("seen ejected {} times", "{} 次处于被摘除状态"),
+}
 _WAITS: dict[Wait, tuple[str, str]] = {
     "": ("", ""),
     "approval": ("a second person has to approve it", "需要另一人批准"),
@@ -80,6 +101,16 @@ _WAITS: dict[Wait, tuple[str, str]] = {
 _ALONE = (
     "{old} has no healthy instance, so {new} gets all calls and cannot be compared",
     "{old} 没有健康实例，全部调用都到了 {new}，无法比较",
+)
+_KEPT_OUT = (
+    (
+        "{names} (rolled back) gets no calls while another version is healthy, even after a "
+        "restart. Let it in with a new rollout, or with: {command}"
+    ),
+    (
+        "{names}（已回滚）在有其他健康版本时不会收到调用，重启后也是如此。"
+        "要放行，请重新发布该版本，或执行：{command}"
+    ),
 )
 _PASSED = ("step passed", "本步已通过")
 _TIMES = {
@@ -118,6 +149,24 @@ _WARNINGS = {
         ),
         "只有 {detail} 个程序报告该配置项的版本：评判假定其他实例收到版本后即会采用",
     ),
+    "alone": (
+        "no old instance is healthy, so {new} is not judged: it is promoted once it is ready",
+        "没有健康的旧实例，因此不评判 {new}：就绪后即全量发布",
+    ),
+    "lanes": (
+        (
+            "instances in a lane ({detail}) take no part. If they use OpenTelemetry, they need the "
+            "resource attribute ssg.lane, or they are counted with their version"
+        ),
+        (
+            "泳道（{detail}）中的实例不参与评判。若它们使用 OpenTelemetry，"
+            "需要设置资源属性 ssg.lane，否则会被计入其版本"
+        ),
+    ),
+    "collector": (
+        "a collector is too old to count 4xx, dependencies, error logs and ejections: upgrade it",
+        "有采集器版本过旧，无法统计 4xx、依赖、错误日志和摘除：请升级",
+    ),
     "no-calls": (
         "no call was counted just before the start: a step waits for calls, or for `promote`",
         "开始前没有统计到任何调用：每一步都会等待调用，或等待 promote",
@@ -145,7 +194,7 @@ def old_name(rollout: Rollout, language: int = 0) -> str:
     if rollout.plan.config:
         return _item_version(rollout.old_config, language)
     unnamed = ("the old version", "旧版本")[language]
-    return ", ".join(each or unnamed for each in rollout.old_versions)
+    return ", ".join(each or unnamed for each in rollout.old_versions) or unnamed
 
 
 def _item_version(number: int, language: int) -> str:
@@ -166,7 +215,11 @@ def steps(rollout: Rollout, language: int = 0) -> list[str]:
 
 def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
     """Say why an event happened; empty if it followed the plan."""
-    text = _filled(_CAUSES[event.cause], rollout, language, event.detail)
+    text = _filled(_SIGNS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
+    if event.sign:
+        text += (f" (sign: {event.sign})", f"（迹象：{event.sign}）")[language]
+    elif rollout.is_alone and event.state == "retiring" and not text:
+        text = ("there was nothing to compare with", "没有可比较的版本")[language]
     if event.by and language:
         return f"{text}（{event.by}）" if text else event.by
     return f"{text} by {event.by}".lstrip() if event.by else text
@@ -188,10 +241,37 @@ def change(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
     return (", ", "，")[language].join(filter(None, (title(rollout, language), what, reason)))
 
 
-def warning(rollout: Rollout, found: RolloutWarning, language: int = 0) -> str:
-    """Word a warning."""
-    kind = "weights" if (found.kind, rollout.plan.by) == ("callers", "weights") else found.kind
-    return _filled(_WARNINGS[kind], rollout, language, found.detail)
+def warnings(rollout: Rollout, language: int = 0) -> list[str]:
+    """Word what limits a rollout, until its verdict."""
+    found = {each.kind: each.detail for each in rollout.warnings} | rollout.cautions
+    if rollout.plan.by == "weights" and "callers" in found:
+        found["weights"] = found.pop("callers")
+    if rollout.is_alone:
+        found["alone"] = ""
+    known = [] if rollout.is_decided else [each for each in _WARNINGS if each in found]
+    return [_filled(_WARNINGS[each], rollout, language, found[each]) for each in known]
+
+
+def kept_out(rollout: Rollout, language: int = 0) -> str:
+    """Say which versions get no calls, and how to let one in."""
+    if not (out := rollout.kept_out):
+        return ""
+    command = command_line(rollout.key, "rollout admit", rollout.service, out[-1])
+    return _KEPT_OUT[language].format(names=", ".join(reversed(out)), command=command)
+
+
+def stall(rollout: Rollout, language: int = 0) -> str:
+    """Say that a rollout does not get on by itself."""
+    name, share = title(rollout, language), f"{rollout.percent:g}%"
+    if rollout.waits_for in ("counts", "calls", "doubt"):
+        return (f"{name} cannot be judged at {share}", f"{name} 在 {share} 时无法评判")[language]
+    return (f"{name} is stalled at {share}", f"{name} 停在了 {share}")[language]
+
+
+def sign_counts(calls: CallSummary, language: int = 0) -> list[str]:
+    """Give the counts behind the other signs that are not zero."""
+    found = calls.signs
+    return [text[language].format(found[k]) for k, text in _SIGN_COUNTS.items() if found.get(k)]
 
 
 def waiting(rollout: Rollout, language: int = 0) -> str:
@@ -199,7 +279,7 @@ def waiting(rollout: Rollout, language: int = 0) -> str:
     if rollout.problem:
         return rollout.problem
     is_comparing = not rollout.is_decided and rollout.percent != ALL
-    if is_comparing and rollout.running_new and not rollout.running_old:
+    if is_comparing and rollout.running_new and not (rollout.running_old or rollout.is_alone):
         return _filled(_ALONE, rollout, language, "")
     if rollout.is_on_hold:
         return ("on hold, and still judged: promote it to go on", "已暂停，仍在评判：推进后继续")[
@@ -222,12 +302,18 @@ def counts(rollout: Rollout, new: CallSummary, old: CallSummary, language: int =
         "{name}：{e.calls} 次调用中 {e.failed} 次失败，p95 {e.p95_ms:g} ms",
     )[language]
     sides = (new_name(rollout, language), new), (old_name(rollout, language), old)
-    return ("; ", "；")[language].join(form.format(name=name, e=each) for name, each in sides)
+    comma, semicolon = ((", ", "; "), ("，", "；"))[language]
+    return semicolon.join(
+        comma.join([form.format(name=name, e=each), *sign_counts(each, language)])
+        for name, each in sides
+    )
 
 
 def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
     """Say what so few calls could not have shown."""
     name, share = new_name(rollout, language), f"{100 * new.failing_at_most:.2g}"
+    if rollout.is_alone:
+        return ""
     if new.failing_at_most > 0.9 and new.failed < new.calls / 2 + 1:
         texts = (
             f"too few calls have reached {name} to show anything",

@@ -88,7 +88,7 @@ def test_an_outage_with_all_traffic_returns_to_a_comparison() -> None:
     assert run.causes() == ["failing"]
 
 
-@pytest.mark.parametrize("calls", [(Calls(), Calls()), (Calls(), WELL), (WELL, Calls())])
+@pytest.mark.parametrize("calls", [(Calls(), Calls()), (WELL, Calls())])
 def test_missing_calls_hold_a_step(calls: tuple[Calls, Calls]) -> None:
     run = Run()
     assert run.wait(3_000, *calls) == ("judging", 5)

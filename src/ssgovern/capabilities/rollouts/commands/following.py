@@ -11,8 +11,8 @@ from datetime import datetime
 
 import click
 
-from ssgovern.capabilities.rollouts import limits, wording
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutEvent
+from ssgovern.capabilities.rollouts import limits, signs, wording
+from ssgovern.capabilities.rollouts.model import PROMOTED, Rollout, RolloutEvent
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import Cell, print_facts, print_json, print_table, toned, visible
@@ -31,6 +31,8 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 
 _POLL_S, _PROGRESS_S, _STARTING_S = 1.0, 30.0, 60.0
+_SCRIPT_PAUSES_S = (2.0, 8.0)
+"""A script that fails is run again after each of these, since its failure aborts the rollout."""
 _PASSING = (
     DeadlineExceededError,
     OverloadedError,
@@ -108,6 +110,8 @@ def show(target: Target, rollout: Rollout) -> None:
         "traffic": f"{rollout.percent:g}% to {wording.new_name(rollout)}",
         "outcome": wording.outcome(rollout) if rollout.verdict else "",
         "next": wording.waiting(rollout),
+        "ignored": ", ".join(rollout.plan.ignore),
+        "kept out": wording.kept_out(rollout),
     }
     print_facts({name: each for name, each in facts.items() if each})
     new, old = rollout.tally.new.summary(), rollout.tally.old.summary()
@@ -118,9 +122,12 @@ def show(target: Target, rollout: Rollout) -> None:
     )
     click.echo()
     print_table(
-        ("VERSION", "INSTANCES", "CALLS", "FAILED", "SLOW", "P95"),
+        ("VERSION", "INSTANCES", "CALLS", "FAILED", "SLOW", "P95", *map(str.upper, signs.COUNTED)),
         [
-            [name, *map(str, (running, e.calls, e.failed, e.slow)), f"{e.p95_ms:g} ms"]
+            [
+                *(name, *map(str, (running, e.calls, e.failed, e.slow)), f"{e.p95_ms:g} ms"),
+                *(str(e.signs.get(sign, 0)) for sign in signs.COUNTED),
+            ]
             for name, running, e in sides
         ],
     )
@@ -130,8 +137,8 @@ def show(target: Target, rollout: Rollout) -> None:
         *(_event_line(rollout, e) for e in rollout.events),
     ):
         click.echo(visible(line))
-    for warning in () if rollout.is_decided else rollout.warnings:
-        note(f"warning: {wording.warning(rollout, warning)}")
+    for warning in wording.warnings(rollout):
+        note(f"warning: {warning}")
 
 
 def show_list(target: Target, rollouts: list[Rollout], otherwise: str) -> None:
@@ -154,7 +161,43 @@ def show_list(target: Target, rollouts: list[Rollout], otherwise: str) -> None:
 
 async def follow(client: RolloutClient, target: Target, rollout: Rollout, script: str) -> int:
     """Report progress until all callers have left the loser; return the exit code."""
-    scaler = _Scaler(script, to_stderr=target.json)
+    rollout = await _until_over(client, rollout, _Scaler(script, to_stderr=target.json))
+    if target.json:
+        print_json(rollout.model_dump())
+    else:
+        click.echo(
+            visible(f"{rollout.service}, {wording.title(rollout)}: {wording.outcome(rollout)}")
+        )
+    if rollout.state == "done":
+        note(wording.caveat(rollout, rollout.tally.new.summary()), "dim")
+    elif rollout.plan.to in rollout.kept_out:
+        note(f"kept out: {wording.kept_out(rollout)}", "dim")
+    if not script and (left := wording.waiting(rollout)):
+        note(left)
+    return EXIT_OK if rollout.state == "done" else EXIT_FAILED
+
+
+async def finish_last(client: RolloutClient, target: Target, to: str, script: str) -> None:
+    """Before a start, see a decided rollout to its end, which a cancelled job has left undone."""
+    try:
+        last = await client.rollout("newest")
+    except NotFoundError:
+        return
+    is_promoted = last.state in PROMOTED
+    if not last.is_decided or last.is_tidy or (is_promoted and last.plan.to == to):
+        return
+    is_needed = to in (last.old_versions if is_promoted else [last.plan.to])
+    scaler = _Scaler("" if is_needed else script, to_stderr=target.json)
+    if not last.is_over:
+        note(f"{wording.title(last)} has to end first: {wording.state(last)}")
+    # The node lets a new rollout replace one that waits for a healthy instance of its winner.
+    while not last.is_over and last.waits_for != "winner":
+        last = await _again(client, last.number)
+    if last.is_over and (failure := await scaler.scale(last)):
+        raise click.ClickException(failure)
+
+
+async def _until_over(client: RolloutClient, rollout: Rollout, scaler: _Scaler) -> Rollout:
     loop, number = asyncio.get_running_loop(), rollout.number
     shown: list[RolloutEvent] = []
     said, said_s = "", 0.0
@@ -174,19 +217,8 @@ async def follow(client: RolloutClient, target: Target, rollout: Rollout, script
             note(f"{failure}: aborting", "bad")
             await client.ask("command", {"command": "abort", "number": number})
         elif rollout.is_over:
-            break
+            return rollout
         rollout = await _again(client, number)
-    if target.json:
-        print_json(rollout.model_dump())
-    else:
-        click.echo(
-            visible(f"{rollout.service}, {wording.title(rollout)}: {wording.outcome(rollout)}")
-        )
-    if rollout.state == "done":
-        note(wording.caveat(rollout, rollout.tally.new.summary()), "dim")
-    if not script and (left := wording.waiting(rollout)):
-        note(left)
-    return EXIT_OK if rollout.state == "done" else EXIT_FAILED
 
 
 async def until_started(client: RolloutClient, rollout: Rollout) -> Rollout:
@@ -233,7 +265,8 @@ class _Scaler:
     async def scale(self, rollout: Rollout) -> str:
         """Bring the processes in line with the rollout; return why that failed, if it did."""
         wanted: dict[str, int] = {}
-        if rollout.wanted_new or rollout.state == "rolled-back":
+        # After the end, the winner's size may be an autoscaler's business again.
+        if (rollout.wanted_new and not rollout.is_over) or rollout.state == "rolled-back":
             wanted[rollout.plan.to] = rollout.wanted_new
         if rollout.state == "done":
             wanted |= dict.fromkeys(rollout.old_versions, 0)
@@ -248,9 +281,17 @@ class _Scaler:
                 "ROLLOUT_VERSION": version,
                 "ROLLOUT_INSTANCES": str(instances),
             }
-            child = await asyncio.create_subprocess_shell(
-                self._script, env=os.environ | given, stdout=self._output
-            )
-            if code := await child.wait():
+            if code := await self._run(given):
                 return f"the script ended with exit code {code} for {instances} of {version}"
         return ""
+
+    async def _run(self, given: Mapping[str, str]) -> int:
+        for pause_s in (*_SCRIPT_PAUSES_S, 0):
+            child = await asyncio.create_subprocess_shell(
+                self._script, env={**os.environ, **given}, stdout=self._output
+            )
+            if not (code := await child.wait()) or not pause_s:
+                break
+            note(f"the script ended with exit code {code}: trying again in {pause_s:g} s", "warn")
+            await asyncio.sleep(pause_s)
+        return code

@@ -6,12 +6,13 @@ import asyncio
 import math
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, get_args
 
 import click
 
 from ssgovern.capabilities.configuration.commands.text import read_text
 from ssgovern.capabilities.configuration.sdk.values import Audience
+from ssgovern.capabilities.rollouts.signs import SignName
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rules.language import values
 from ssgovern.cli.connection import connected
@@ -37,7 +38,7 @@ Examples:
   ss-govern rollout status orders
 \b
 Start the rollout first, and then the new instances, registered with their version. The nodes move
-the traffic, and compare the failures and latency of both versions. They need a telemetry collector.
+the traffic, and compare both versions by several signs. They need a telemetry collector.
 """
 
 
@@ -133,6 +134,12 @@ async def _report(
     "--fail-on", multiple=True, metavar="[SERVICE/]ALARM", help="Roll back if this alarm fires."
 )
 @click.option(
+    "--ignore",
+    multiple=True,
+    type=click.Choice(get_args(SignName)),
+    help="Turn off a sign that this release changes on purpose.",
+)
+@click.option(
     "--instances",
     type=click.IntRange(min=1),
     help="New instances needed for all traffic.  [default: as many as the old version has]",
@@ -161,9 +168,9 @@ async def start(
 ) -> int:
     """Start a rollout. Once this has returned, new instances get calls only by its steps."""
     from ssgovern.capabilities.rollouts import wording
-    from ssgovern.capabilities.rollouts.commands.following import note, until_started
+    from ssgovern.capabilities.rollouts.commands.following import finish_last, note, until_started
 
-    plan = {name: each for name, each in given.items() if each is not None}
+    plan = {name: each for name, each in given.items() if each not in (None, ())}
     if ("to" in plan) == ("config" in plan):
         raise click.UsageError("give either --to VERSION or --config ITEM")
     if "to" in plan and file:
@@ -173,21 +180,35 @@ async def start(
     if blue_green and plan.setdefault("steps", ["confirm"]) != ["confirm"]:
         raise click.UsageError("--blue-green is --steps confirm: give only one of them")
     async with connected(target) as registry:
-        if "config" in plan:
-            await _put_on_trial(registry, target, service, plan["config"], file, wait=wait)
         client = _client(registry, target, service)
+        if wait or script:
+            await finish_last(client, target, plan.get("to", ""), script)
+        if (item := plan.get("config")) and not await _put_on_trial(
+            registry, target, service, item, file, wait=wait
+        ):
+            return await _report_unchanged(client, target, item, file or item)
         found = await client.rollout("start", plan)
-        for warning in found.warnings:
-            note(f"warning: {wording.warning(found, warning)}")
+        if found.is_decided:
+            note(f"{wording.title(found)} has promoted this version already")
+        for warning in wording.warnings(found):
+            note(f"warning: {warning}")
         if not (wait or script):
             found = await until_started(client, found)
         return await _report(client, target, found, wait=wait, script=script)
 
 
+async def _report_unchanged(client: RolloutClient, target: Target, item: str, file: str) -> int:
+    """Succeed if a rollout has brought this content, as when its job is run again."""
+    for each in await client.listed("history"):
+        if each.plan.config == item and each.state == "done":
+            return await _report(client, target, each, wait=False, script="")
+    raise click.ClickException(visible(f"{file} is the present version of {item}"))
+
+
 async def _put_on_trial(
     registry: Registry, target: Target, service: str, item: str, file: str | None, *, wait: bool
-) -> None:
-    """Publish the item's new content as a trial that no program receives yet."""
+) -> bool:
+    """Publish the item's content as a trial that no program receives yet, if it is new."""
     from ssgovern.capabilities.rollouts.commands.following import note
     from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT
 
@@ -197,18 +218,18 @@ async def _put_on_trial(
             raise click.ClickException(visible(f"{item} is being rolled out to {each.service}"))
     if not file and (trial := await items.trial(item, group=group)):
         note(f"rolling out version {trial.version} of {item}, which is on trial")
-        return
+        return True
     if not (file or Path(item).is_file()):
         raise click.UsageError(f"no version of {item} is on trial: give its content with --file")
     content, present = read_text(file or item), await items.get(item, group=group, masked=True)
     if present.content == content.encode():
-        raise click.ClickException(visible(f"{file or item} is the present version of {item}"))
+        return False
     audience = Audience(labels={AWAITING_ROLLOUT: service})
     comment = f"to be rolled out to {service}"
     version = await items.publish(item, content, group=group, audience=audience, comment=comment)
     if version.version:
         note(f"rolling out version {version.version} of {item}, from the file {file or item}")
-        return
+        return True
     needs = f"somebody else has to approve proposal {version.proposal} of {item}"
     if not wait:
         raise click.ClickException(visible(f"{needs}; then start the rollout again"))
@@ -220,6 +241,7 @@ async def _put_on_trial(
     trial = await items.trial(item, group=group)
     if trial is None or trial.proposal != version.proposal:
         raise click.ClickException(f"proposal {version.proposal} was not approved")
+    return True
 
 
 @rollout.command()
@@ -294,6 +316,21 @@ async def hold(target: Target, /, service: str) -> int:
 async def abort(target: Target, /, service: str) -> int:
     """Return all traffic to the old version now. This needs no approval."""
     return await _steer(target, service, "abort")
+
+
+@rollout.command()
+@click.argument("service")
+@click.argument("version", default="", metavar="[VERSION]")
+@client_command
+async def admit(target: Target, /, service: str, version: str) -> None:
+    """Let in a version that was rolled back. It gets its full share, and nothing judges it."""
+    async with connected(target) as registry:
+        asked = {"command": "admit", "version": version}
+        found = await _client(registry, target, service).rollout("command", asked)
+    if target.json:
+        print_json(found.model_dump())
+    else:
+        click.echo(visible(f"{service}: {found.admitted[-1]} is let in"))
 
 
 @rollout.command()

@@ -24,6 +24,7 @@ CONSOLE = ConsoleExtension(
     package=__name__,
     audit_routes=(
         ("post", "/do/rollouts/{namespace}/{group}/{service}/start", "rollouts_start"),
+        ("post", "/do/rollouts/{namespace}/{group}/{service}/admit", "rollouts_admit"),
         ("post", "/do/rollouts/{namespace}/{group}/{service}/{n}/{step}/{do}", "rollouts_{do}"),
         *(("post", f"{_API}{e}", "rollouts_api") for e in ("", "/commands", "/approvals")),
     ),

@@ -22,7 +22,7 @@ from ssgovern.model import ServiceKey
 _SERVICE = "/rollouts/{namespace}/{group}/{service}"
 _SHOWN_MS = 3_600_000
 """The panel shows an ended rollout for this long."""
-_FIELDS = ("to", "config", "steps", "sticky", "fail_on", "by")
+_FIELDS = ("to", "config", "steps", "sticky", "fail_on", "ignore", "by")
 
 
 def add(site: Site) -> None:
@@ -30,6 +30,7 @@ def add(site: Site) -> None:
     site.service_panels["rollout"] = ServicePanel(partial(_panel, site))
     site.page(_SERVICE, Page("rollouts", partial(_history, site), _of_history, tab="rollouts"))
     site.on("POST", f"/do{_SERVICE}/start", partial(_start, site))
+    site.on("POST", f"/do{_SERVICE}/admit", partial(_admit, site))
     site.on("POST", f"/do{_SERVICE}/{{n}}/{{step}}/{{do}}", partial(_steer, site))
 
 
@@ -45,10 +46,10 @@ async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
     if found is None:
         return Markup()
     rollout = found.rollout
-    if rollout.is_tidy and site.backend.runtime.wall_ms() - rollout.since_ms > _SHOWN_MS:
-        return Markup()
+    is_past = rollout.is_tidy and site.backend.runtime.wall_ms() - rollout.since_ms > _SHOWN_MS
     rights = {each: is_granted(call, f"config-{each}") for each in ("publish", "approve")}
-    return call.renderer.piece("rollout_panel", rollout, wording, _language(call), rights)
+    piece = "rollout_kept_out" if is_past else "rollout_panel"
+    return call.renderer.piece(piece, rollout, wording, _language(call), rights)
 
 
 async def _history(site: Site, call: ConsoleCall) -> View:
@@ -73,8 +74,9 @@ async def _start(site: Site, call: ConsoleCall) -> Response:
     fields: dict[str, object] = dict(given)
     if "steps" in given:
         fields["steps"] = read_steps(given["steps"])
-    if "fail_on" in given:
-        fields["fail_on"] = [each.strip() for each in given["fail_on"].split(",")]
+    for name in ("fail_on", "ignore"):
+        if name in given:
+            fields[name] = [each.strip() for each in given[name].split(",")]
     asked = bodies.parsed(bodies.RolloutAsk, fields)
     return _told(call, await operations_for(site, call.scope).start(key_of(call), asked))
 
@@ -86,6 +88,15 @@ async def _steer(site: Site, call: ConsoleCall) -> Response:
     fields = {"command": command, "number": number_of(call, "n"), "step": step}
     asked = bodies.parsed(bodies.RolloutCommandAsk, fields)
     return _told(call, await operations_for(site, call.scope).command(key_of(call), asked))
+
+
+async def _admit(site: Site, call: ConsoleCall) -> Response:
+    version = (await form_of(call, 1)).get("version", [""])[0]
+    asked = bodies.parsed(bodies.RolloutCommandAsk, {"command": "admit", "version": version})
+    rollout = await operations_for(site, call.scope).command(key_of(call), asked)
+    call.queries.forget(("rollout", rollout.key))
+    note_changed(call.scope, [(version, "kept out", "admitted")])
+    return action_response((f"{version} is let in", f"已放行 {version}")[_language(call)])
 
 
 def _told(call: ConsoleCall, rollout: Rollout) -> Response:

@@ -8,6 +8,7 @@ _DONE = {
     "promote": ("promoted the rollout of {name}", "推进了 {name} 的发布"),
     "hold": ("put the rollout of {name} on hold", "暂停了 {name} 的发布"),
     "abort": ("rolled back the rollout of {name}", "回滚了 {name} 的发布"),
+    "admit": ("let in a rolled-back version of {name}", "放行了 {name} 已回滚的版本"),
 }
 
 TEXTS = {
@@ -39,15 +40,21 @@ TEXTS = {
         "Abort {title}, and return all traffic to the old version?",
         "中止{title}，并把全部流量切回旧版本？",
     ),
+    "rollouts_kept_out": ("Kept out", "已拦下"),
+    "rollouts_admit": ("Let in", "放行"),
+    "rollouts_admit_ask": (
+        "Give {title} its full share of the calls, without a judge?",
+        "不经评判，让 {title} 获得全部应得的调用？",
+    ),
     "rollouts_history": ("History", "历史"),
     "rollouts_none": ("This service has had no rollout.", "该服务还没有发布记录。"),
     "rollouts_new": ("New rollout", "新建发布"),
     "rollouts_new_text": (
         (
             "Start it first, and then the new instances. It moves the traffic in steps, and takes "
-            "it back if the new version fails more calls or is slower."
+            "it back if the new version is worse."
         ),
-        "先开始发布，再启动新实例。发布会逐步切换流量；若新版本失败更多或更慢，则自动回滚。",
+        "先开始发布，再启动新实例。发布会逐步切换流量；若新版本更差，则自动回滚。",
     ),
     "rollouts_to": ("New version of the instances", "实例的新版本"),
     "rollouts_config": ("Or an item that has a version on trial", "或一个有试用版本的配置项"),
@@ -57,6 +64,7 @@ TEXTS = {
     ),
     "rollouts_sticky": ("Keep a user on one side by", "按此键让用户固定在一侧"),
     "rollouts_fail_on": ("Also roll back on these alarms", "这些告警触发时也回滚"),
+    "rollouts_ignore": ("Signs that this release changes on purpose", "本次发布有意改变的迹象"),
     "rollouts_weights": ("Step the instances' weights too", "同时逐步调整实例权重"),
     "rollouts_start": ("Start", "开始"),
     "done_rollouts_api": ("started or steered a rollout", "开始或操作了一次发布"),
