@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import json
 import signal
+import socket
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -188,3 +189,37 @@ def test_statistics_are_freed_without_the_collector(shop: Shop) -> None:
         assert "orders" in reporter._get(transport, "/clusters")
     assert responses() == before
     gateway.end()
+
+
+def test_requests_whose_callers_gave_up_are_counted(shop: Shop) -> None:
+    """Envoy's statistics omit them. The first three are excused, and a begun stream is good."""
+    callee = HttpCallee("stuck", "hang")
+    with ExitStack() as stack:
+        stack.callback(callee.stop)
+        register = "register", "stuck", "--host", "127.0.0.1", "--port", callee.port
+        registered = shop.site.start(*register, "--version", "v2")
+        stack.callback(registered.end)
+        shop.site.apply(_ENTRIES + "- {name: stuck, match: {path: /stuck/*}, forward: stuck}")
+        gateway = shop.start_gateway()
+        stack.callback(gateway.end)
+
+        def begin(path: str) -> socket.socket:
+            before = len(callee.seen)
+            opened = stack.enter_context(socket.create_connection(("127.0.0.1", shop.port)))
+            opened.sendall(f"GET {path} HTTP/1.1\r\nhost: a\r\n\r\n".encode())
+            wait_until(lambda: len(callee.seen) > before)
+            return opened
+
+        callee.mode = 200
+        wait_until(lambda: get(shop.port, "/stuck/1")[0] == 200)
+        with begin("/stuck/stream") as stream:
+            assert stream.recv(100).startswith(b"HTTP/1.1 200")
+        shop.shows("service=stuck&by=version", {"v2": (2, 0)})
+        callee.mode = "hang"
+        for each in [begin("/stuck/1") for _ in range(10)]:
+            each.close()
+        wait_until(lambda: shop.rows("service=stuck&by=version")["v2"][0] == 12)
+        failed = shop.rows("service=stuck&by=version")["v2"][1]
+        assert 4 <= failed <= 7
+        shop.shows("service=stuck&by=instance", {f"127.0.0.1:{callee.port}": (12, failed)})
+        assert shop.rows("service=gateway&by=route")["gateway.entry#stuck"][1]

@@ -270,6 +270,37 @@ def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Sho
     assert "rolled back: aborted" in shop.run("rollout", "history", idle["reverting"])
 
 
+def test_the_pipeline_job_can_be_run_again(shop: Shop) -> None:
+    """It serves a first deployment, a repeat and a hotfix, and outlasts a script's hiccup."""
+
+    def job(version: str, script: str = shop.script) -> str:
+        command = "rollout", "start", "piped", "--to", version, *QUICKLY, "--exec", script
+        return shop.run(*command)
+
+    def running() -> list[str]:
+        return sorted(each.suffixes[0][1:] for each in shop.folder.glob("piped.*.pid"))
+
+    once = shlex.quote(str(shop.folder / "failed-once"))
+    flaky = f"if [ -e {once} ]; then {shop.script}; else touch {once}; exit 1; fi"
+    assert "promoted: there was nothing to compare with" in job("v1", flaky)
+    assert "rollout 1 to v1: promoted" in job("v1")
+    assert running() == ["v1"]
+
+    shop.run("rollout", "start", "piped", "--to", "v2", *QUICKLY)
+    shop.scale("piped", "v2", 1)
+    shop.reach("piped", "judging")
+    shop.run("rollout", "abort", "piped")
+    shop.reach("piped", "rolled-back")
+    assert "ss-govern rollout admit piped v2" in shop.run("rollout", "status", "piped")
+    shop.scale("piped", "v1", 0)
+    shop.scale("piped", "v2", 0)
+    until(lambda: not any(each["healthy"] for each in shop.instances("piped")))
+    assert "rollout 3 to v3: promoted" in job("v3")
+    assert (running(), shop.rollout("piped")["old_versions"]) == (["v3"], ["v1"])
+    assert shop.run("rollout", "admit", "piped") == "piped: v2 is let in\n"
+    until(lambda: "piped" not in shop.run("rules", "list"))
+
+
 def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
     """The script kills the old instance as soon as it may, and the rollout then leaves nothing."""
     code, said = shop.ended("good")

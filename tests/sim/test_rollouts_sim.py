@@ -63,6 +63,8 @@ class Story:
         self.calls: Counter[str] = Counter()
         """By version; `stopped` for those that reached a stopped instance."""
         self.told: set[str] = set()
+        self.supervised: dict[str, int] = {}
+        """The instances that run whatever the rollout wants."""
         self.stalls: list[str] = []
         self.left_behind: list[str] | None = None
         self._live: dict[int, Node] = {}
@@ -127,8 +129,9 @@ class Story:
                         self.answers.append(await client.rollout(*self.commands.pop()))
                 with contextlib.suppress(SsGovernError):
                     self.rollout = found = await client.rollout("newest")
-                    await self._scale(registry, "v2", found.wanted_new)
-                    await self._scale(registry, "v1", found.wanted_old)
+                    wanted = {found.plan.to: found.wanted_new, "v1": found.wanted_old}
+                    for version, instances in (wanted | self.supervised).items():
+                        await self._scale(registry, version, instances)
                     if found.is_tidy:
                         items = await registry.configuration.items()
                         off = [e.id for e in await registry.get("orders") if not e.available]
@@ -299,6 +302,8 @@ def test_traffic_returns_by_itself_if_nobody_judges(
             story.nodes[1].start()
         story.reach("withdrawn")
         assert story.reach("judging").strikes == 0
+        assert len(story.stalls) <= 1
+        assert story.stalls or lost == "nodes"
         assert story.calls_in(5.0) == {"v1", "v2"}
         assert story.world.errors == []
 
@@ -316,3 +321,40 @@ def test_no_instance_stops_before_a_slow_caller_has_left_it(
         assert story.reach("reverting").wanted_new == 1
         story.world.network.heal()
         story.assert_ends_tidy("reverting")
+
+
+def test_a_rolled_back_version_stays_out_through_restarts_until_admitted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """That holds after a failover, and after a later rollout of another version."""
+    with story_of(monkeypatch, 6, 3) as story:
+        story.begin()
+        story.reach("judging")
+        story.commands.append(("command", {"command": "abort"}))
+        story.assert_ends_tidy("reverting")
+        story.strike_driver_in("rolled-back", "kill")
+        story.wait(20.0)
+        story.supervised = {"v2": 1}
+        story.until(lambda: story.left_behind == [route_of("orders").item, "127.0.0.2:80"])
+        assert story.calls_in(10.0) == {"v1"}
+
+        story.commands.append(("start", PLAN | {"to": "v3"}))
+        story.reach("judging")
+        story.commands.append(("command", {"command": "promote-all"}))
+        story.until(lambda: story.seen and story.seen.number == 2 and story.seen.is_tidy)
+        assert story.calls_in(10.0) == {"v3"}
+        story.commands.append(("command", {"command": "admit"}))
+        story.until(lambda: story.left_behind == [])
+        assert story.calls_in(10.0) == {"v2", "v3"}
+        assert story.world.errors == []
+
+
+def test_a_step_without_calls_tells_the_receivers_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    with story_of(monkeypatch, 7, 1) as story:
+        story.begin()
+        story.caller.kill()
+        story.reach("judging")
+        story.until(lambda: story.stalls)
+        story.strike_driver_in("judging", "kill")
+        story.wait(120.0)
+        assert story.stalls == ["rollout 1 to v2 cannot be judged at 50%"]

@@ -37,7 +37,7 @@ class Calls(NamedTuple):
     latencies: Mapping[float, int] = {}
     """The number of calls by their duration in milliseconds."""
     signs: Mapping[str, int] | None = {}
-    """The counts of `signs.COUNTED` and of `waiting`; None if a collector is too old for them."""
+    """The counts of the collectors' signs; None if a collector is too old for them."""
 
 
 class Interval(NamedTuple):
@@ -88,6 +88,7 @@ class CallSum(Record):
     slow: int = 0
     latencies: dict[float, int] = Field(default={}, description="calls by milliseconds")
     signs: dict[str, int] = Field(default={}, description="the counts behind the other signs")
+    traced: int = Field(default=0, description="the calls of which it sent spans, if any")
 
     def add(self, calls: Calls) -> None:
         """Add the calls of an interval."""
@@ -95,6 +96,7 @@ class CallSum(Record):
         self.failed += calls.failed
         for duration_ms, count in calls.latencies.items():
             self.latencies[duration_ms] = self.latencies.get(duration_ms, 0) + count
+        self.traced += (calls.signs or {}).get("traced", 0)
         for name, count in (calls.signs or {}).items():
             if count and name in signs.COUNTED:
                 self.signs[name] = self.signs.get(name, 0) + count
@@ -103,9 +105,11 @@ class CallSum(Record):
         """Return what the test of a sign reads."""
         if sign == "slow":
             return Side(max(self.served, self.slow), instances, self.slow)
-        return Side(
-            self.calls, instances, self.failed if sign == "failing" else self.signs.get(sign, 0)
-        )
+        if sign == "failing":
+            return Side(self.calls, instances, self.failed)
+        # Spans may be a sample, and then show the dependencies of the sampled calls only.
+        calls = self.traced if sign == "dependencies" and self.traced else self.calls
+        return Side(calls, instances, self.signs.get(sign, 0))
 
     @property
     def served(self) -> int:
@@ -156,11 +160,13 @@ class Tally(Record):
         """Whether there is little evidence against the new version."""
         return all(signs.mean(self._scores(each)) < _CALM for each in signs.TESTS)
 
-    def looks_worse(self, given: Circumstances) -> bool:
-        """Whether the calls so far speak against the new version, though they prove nothing."""
+    def looks_worse(self, given: Circumstances, enough: int) -> bool:
+        """Whether fewer than `enough` calls speak against the new version, but prove nothing."""
         for sign in ("failing", "4xx", "dependencies", "error-logs"):
             new = self.new.side(sign, given.new_instances)
             old = self.old.side(sign, given.old_instances)
+            if not (0 < new.calls < enough and old.calls):
+                continue
             odds = new.calls / old.calls if sign == "failing" else signs.fair_odds(new, old)
             is_worse = new.bad >= _DOUBTFUL_SHARE * new.calls and new.bad > 2 * odds * old.bad
             if is_worse and sign not in given.ignored:

@@ -261,7 +261,7 @@ def _lacks(rollout: Rollout) -> Wait:
     is_compared = tally.old.calls and (is_all or rollout.running_old)
     if calls < (1 if is_quiet else plan.calls) or not is_compared:
         return "calls"
-    is_suspect = calls < plan.calls and tally.looks_worse(_circumstances(rollout))
+    is_suspect = tally.looks_worse(_circumstances(rollout), rollout.step_from_calls + plan.calls)
     return "doubt" if is_suspect or not tally.is_calm else ""
 
 

@@ -17,6 +17,7 @@ from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry.alarms.ledger import Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallsOverTime, SignCount
+from ssgovern.capabilities.telemetry.ingest.batch import CallView
 from ssgovern.capabilities.telemetry.queries import NO_SUCH_QUERY, CallSeriesQuery, SignsQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import UnavailableError, UnsupportedTypeError
@@ -181,6 +182,9 @@ def intervals_of(
     def calls(key: tuple[int, bool]) -> Calls:
         # Several views may have counted the same events, so the highest count stands.
         most = {sign: n for (sign, _), n in reversed(counted[key].most_common())}
+        if counted[key]["dependencies", CallView.CALLER]:
+            # The SDK's counts are of all calls, and not only of those with spans.
+            most.pop("traced", None)
         return _sum(points.get(key, []), None if signs is None else most)
 
     return [Interval(each, calls((each, True)), calls((each, False))) for each in starts_ms]

@@ -11,6 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
+from forked import run_forked
 from waiting import until
 
 from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList
@@ -117,3 +118,38 @@ def test_an_expired_watch_lists_again(server: ScriptedApi, tmp_path: Path) -> No
 
     asyncio.run(run())
     assert server.tokens[1:3] == ["Bearer first", "Bearer second"]
+
+
+@pytest.mark.slow
+def test_scale_outlasts_a_429_and_a_lost_connection(tmp_path: Path) -> None:
+    """It obeys `Retry-After`, and repeats no request that was refused for good."""
+    labels = {"labels": {"app": "orders", "version": "v2"}}
+    deployment = named("orders-v2") | {"spec": {"template": {"metadata": labels}}}
+    statuses = [429, 200, 0, 200, 200, 403]
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.rfile.read(int(self.headers.get("content-length", 0)))
+            if status := statuses.pop(0):
+                self.send_response_only(status)
+                self.send_header("retry-after", "1")
+                self.end_headers()
+                self.wfile.write(json.dumps(named("") | {"items": [deployment]}).encode())
+
+        do_PATCH = do_GET  # noqa: N815
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        (tmp_path / "token").write_text("t")
+        (file := tmp_path / "config").write_text(
+            KUBECONFIG.replace("SERVER", f"http://127.0.0.1:{server.server_port}")
+        )
+        command = "kubernetes", "scale", "orders", "v2", "3", "--kubeconfig", str(file)
+        done, refused = run_forked(*command), run_forked(*command)
+        server.shutdown()
+        thread.join()
+    assert (done.returncode, done.stdout) == (0, "scaled default/orders-v2 to 3\n"), done.stderr
+    assert "429 to GET" in done.stderr
+    assert done.stderr.count("trying again in 1 s") == 2
+    assert (refused.returncode, "trying again" in refused.stderr, statuses) == (1, False, [])

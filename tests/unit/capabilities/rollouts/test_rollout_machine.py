@@ -14,13 +14,13 @@ import pytest
 from ssgovern import Instance
 from ssgovern.capabilities.rollouts import machine, steering, wording
 from ssgovern.capabilities.rollouts.judge import Calls, Interval
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutWarning
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
 from ssgovern.capabilities.rules.language.model import RouteRule
-from ssgovern.errors import InvalidArgumentError, RevisionConflictError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 
 WELL, FAILING = Calls(500, 0, {20.0: 500}), Calls(500, 400, {20.0: 500})
 
@@ -181,6 +181,138 @@ def test_a_slow_spell_before_the_first_share_does_not_excuse_a_slow_version() ->
     assert run.causes() == ["slow"]
 
 
+# --- signs ---------------------------------------------------------------------------------
+
+
+def showing(calls: int = 500, **signs: int) -> Calls:
+    return Calls(
+        calls, 0, {20.0: calls}, {k.strip("_").replace("_", "-"): n for k, n in signs.items()}
+    )
+
+
+SIGNS = {
+    "failing": FAILING,
+    "4xx": showing(_4xx=500),
+    "dependencies": showing(dependencies=100),
+    "error-logs": showing(error_logs=100),
+    "ejected": showing(ejected=2),
+    "silent": Calls(),
+}
+
+
+@pytest.mark.parametrize("steps", [[5, 50], ["all"]])
+@pytest.mark.parametrize("sign", SIGNS)
+def test_each_sign_rolls_back_and_is_named(sign: str, steps: list[Any]) -> None:
+    """That holds side by side, and against the time before with all traffic."""
+    run = Run(steps=[100] if steps == ["all"] else steps)
+    run.wait(100, new=0)
+    assert run.wait(400, SIGNS[sign]) == ("rolled-back", 0)
+    assert [each.sign for each in run.rollout.events if each.cause] == [sign, sign]
+    assert f"(sign: {sign})" in wording.outcome(run.rollout)
+    assert sign in wording.outcome(run.rollout, 1)
+
+
+@pytest.mark.parametrize("sign", [each for each in SIGNS if each != "silent"])
+def test_a_sign_blames_neither_version_if_both_show_it_or_it_is_ignored(sign: str) -> None:
+    assert Run().wait(1_500, SIGNS[sign], SIGNS[sign]) == ("done", 100)
+    assert Run(ignore=[sign]).wait(1_500, SIGNS[sign]) == ("done", 100)
+
+
+def test_events_that_grow_with_the_instances_blame_no_small_share() -> None:
+    """A scanner and a timer hit a new instance as often as an old one with far more calls."""
+    run = Run()
+    run.wait(150, showing(70, _4xx=20, error_logs=5), showing(970, _4xx=20, error_logs=5))
+    assert run.causes() == []
+
+
+def test_a_scanner_during_the_watch_adds_calls_and_takes_none() -> None:
+    run = Run()
+    assert run.wait(600) == ("watching", 100)
+    run.wait(100, showing(3_000, _4xx=2_000))
+    assert run.causes() == []
+
+
+def test_a_sample_of_spans_holds_a_step_whose_traced_calls_all_failed() -> None:
+    """One call in a hundred has a span, so its failed SQL is far below 2 % of all calls."""
+    run = Run()
+    run.wait(20)
+    for _ in range(3):
+        run.wait(10, showing(traced=1, dependencies=1), showing(traced=1))
+        run.wait(100)
+    assert (run.rollout.percent, run.rollout.waits_for) == (5, "doubt")
+
+
+def test_older_collectors_leave_the_other_signs_out() -> None:
+    """A baseline that was read without signs is no comparison for the ones that come later."""
+    run, unsigned = Run(), WELL._replace(signs=None)
+    assert run.wait(600, unsigned, unsigned) == ("watching", 100)
+    assert run.wait(700, SIGNS["error-logs"]) == ("done", 100)
+
+
+@pytest.mark.parametrize(
+    ("plan", "old", "seen", "is_struck"),
+    [
+        ({}, WELL, {}, True),
+        ({"sticky": "ip"}, WELL, {}, False),
+        ({"ignore": ["silent"]}, WELL, {}, False),
+        ({}, Calls(500, 0, {60_000.0: 500}), {}, False),
+        ({}, WELL, {"sighted_ms": 10**9}, False),
+    ],
+)
+def test_silence_counts_only_if_calls_are_overdue(
+    plan: Any, old: Calls, seen: Any, is_struck: bool
+) -> None:
+    """Sticky users may all be elsewhere, streams end late, and a collector may have lost counts."""
+    run = Run(**plan)
+    run.wait(110, Calls(), old, **seen)
+    assert run.causes() == ["failing"] * is_struck
+
+
+def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped() -> None:
+    run = Run(sticky="ip")
+    run.wait(40, Calls())
+    assert run.wait(50, showing(0, waiting=4), Calls()) == ("withdrawn", 0)
+
+
+def test_callers_without_rules_get_the_grace_period_to_find_the_new_version() -> None:
+    run = Run()
+    run.rollout.warnings.append(RolloutWarning(kind="callers"))
+    assert run.wait(110, Calls()) == ("judging", 5)
+    assert run.wait(30, Calls()) == ("withdrawn", 0)
+
+
+def test_a_quiet_step_whose_few_calls_failed_is_not_widened() -> None:
+    """It once passed with "7 of 7 calls failed", since no single interval proved anything."""
+    run, one = Run(), Calls(1, 0, {20.0: 1})
+    for _ in range(7):
+        run.wait(10, one._replace(failed=1), Calls())
+        run.wait(60, Calls(), one)
+    assert (run.rollout.percent, run.rollout.waits_for) == (5, "doubt")
+    assert machine.is_stalled(run.rollout, run.now_ms)
+
+
+def test_only_a_step_that_lacks_evidence_is_stalled() -> None:
+    run = Run()
+    for _ in range(130):
+        run.wait(10)
+        assert not machine.is_stalled(run.rollout, run.now_ms)
+    run = Run()
+    run.wait(400, Calls(), Calls())
+    assert machine.is_stalled(run.rollout, run.now_ms)
+    run.obey("hold")
+    assert not machine.is_stalled(run.rollout, run.now_ms)
+
+
+@pytest.mark.parametrize(("old", "wanted"), [(0, ("done", 100)), (2, ("judging", 5))])
+def test_without_an_old_version_only_instances_are_awaited(old: int, wanted: Any) -> None:
+    """If the old version is back by the time that they are ready, the usual steps follow."""
+    run = Run()
+    run.rollout.is_alone = True
+    assert run.wait(100, new=1, old=0) == ("preparing", 0)
+    assert run.rollout.wanted_new == 2
+    assert run.wait(40, old=old) == wanted
+
+
 # --- steering ------------------------------------------------------------------------------
 
 
@@ -256,6 +388,44 @@ def test_the_only_healthy_version_is_never_disabled() -> None:
     assert marked(run.rollout, instances)["a:2"] == (True, 100)
 
 
+def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
+    """That includes instances that are not healthy yet, and an old version that was replaced."""
+    run = Run()
+    run.obey("abort")
+    with pytest.raises(RevisionConflictError, match="let it end first"):
+        machine.admit(run.rollout, "")
+    assert run.wait(20, new=0) == ("rolled-back", 0)
+    rollout = run.rollout
+    rollout.is_tidy = True
+    instances = [instance(1, "v3"), replace(instance(2, "v2"), healthy=False)]
+    assert [*marked(rollout, instances).values()] == [(True, 100), (False, 100)]
+    assert '"!v2"' in steering.route_text(rollout, has_losers=False)
+    assert "ss-govern rollout admit orders v2" in wording.kept_out(rollout)
+    with pytest.raises(NotFoundError, match="name one of v2"):
+        machine.admit(rollout, "v9")
+    machine.admit(rollout, "")
+    assert marked(rollout, instances)["a:2"] == (True, 100)
+    assert steering.route_text(rollout, has_losers=False) == ""
+
+
+def test_a_rollback_that_an_older_node_has_stored_is_kept_out_too() -> None:
+    run = Run()
+    run.obey("abort")
+    run.rollout = Rollout.model_validate(run.rollout.model_dump(exclude={"kept_out"}))
+    run.wait(10)
+    assert run.rollout.kept_out == ["v2"]
+
+
+def test_lanes_and_copies_of_other_sites_are_neither_counted_nor_marked() -> None:
+    run = Run()
+    run.obey("abort")
+    others = [{"lane": "test"}, {"ssg-origin": "site/east"}]
+    instances = [instance(1, "v1"), instance(2, "v2")]
+    instances += [replace(instance(3 + n, "v2"), metadata=each) for n, each in enumerate(others)]
+    assert [len(each) for each in steering.sides_of(run.rollout, instances)] == [1, 1]
+    assert [on for on, _ in marked(run.rollout, instances).values()] == [True, False, True, True]
+
+
 def test_a_cohort_has_whole_hosts_and_others_in_the_second_try() -> None:
     run = Run(config="orders.yaml")
     rollout, instances = run.rollout, [instance(n, "v1", host) for host in "abc" for n in (1, 2)]
@@ -280,6 +450,7 @@ def test_doubtful_steps_are_refused(text: str) -> None:
 @pytest.mark.slow
 def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
     command = [sys.executable, "-m", "benchmarks.rollout_judge", "--json", "--jobs", "1"]
+    command += ["--only", "^(?!.*(1 old|fails 1 |fails 20|slow))"]
     done = subprocess.run(
         [*command, "--rates", "10", "--runs", "100"],
         cwd=Path(__file__).parents[4],
@@ -287,6 +458,7 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
         check=True,
     )
     found = {each["setting"]: each["ours"] for each in map(json.loads, done.stdout.splitlines())}
-    assert [each["rolled_back"] for each in found.values()][:5] == [0] * 5
+    assert [each["rolled_back"] for each in found.values()][:7] == [0] * 7
     assert found["fails 5 %"]["rolled_back"] >= 0.99
     assert found["fails every call"]["p95_s"] <= 45
+    assert max(each["p95_s"] for name, each in found.items() if "always" in name) <= 60

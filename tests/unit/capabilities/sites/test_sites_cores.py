@@ -51,6 +51,7 @@ def planned(there: list[SideInstance], here: list[SideInstance]) -> list[CopyCha
         ([own("west", enabled=False)], ["+east"]),
         ([own("west", status=Status.STOPPING)], ["+east"]),
         ([own("west", weight=0.0)], ["+east"]),
+        ([own("west", metadata={"lane": "feature-x"})], ["+east"]),
         ([copy("south", enabled=True)], ["+east"]),
         ([copy_of(own("pod"), "eureka/old")], []),
     ],

@@ -240,6 +240,7 @@ class _EmitterSpans:
                 self._proxied.append((column_of(numbers, SPAN), cluster, name, histogram.copy()))
         else:
             self._book.consuming.put((*own, peer), self._batch.now_ms)
+        self._batch.add_own_signs(self._emitter, "traced", _CALLEE, histogram)
         self._batch.add_attempts(name, self._emitter.instance, histogram)
         self._batch.add_calls(name, histogram)
         self._store(traits, group, peer, route, lane)
