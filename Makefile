@@ -9,7 +9,7 @@ DEMO_EXIT ?=
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test oldest compat soak check lint format sim bench docs proto manifests lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: help run test oldest compat soak zoo check lint format sim bench docs proto manifests lock audit release clean distclean venv venv-dev venv-oldest
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -41,6 +41,9 @@ compat: venv-dev ## Test with real Eureka, Nacos, Consul and DNS clients; needs 
 
 soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=30
 	@$(BIN)/pytest -q -s --log-level CRITICAL tests/soak/soak.py
+
+zoo: venv-dev ## Roll out bad and good releases, and print what the judge caught; needs Maven
+	@$(BIN)/python -m benchmarks.zoo $(ARGS)
 
 check: venv-dev ## Lint and the fast tests: run this after every change
 	@scripts/test.sh check

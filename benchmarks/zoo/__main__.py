@@ -1,0 +1,294 @@
+"""Roll out a zoo of releases with real processes: `make zoo`.
+
+Each service gets 10 calls a second. The thresholds are the defaults, and only the times are
+shorter; the first Spring release has every default. The exit code is 1 if a release ends otherwise
+than `releases.py` expects. Spring needs Maven and a JDK.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+import random
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import aiohttp
+
+import ssgovern
+from benchmarks.contender import free_port
+from benchmarks.zoo.place import COMMAND, ROOT, Place, stop, until
+from benchmarks.zoo.releases import RELEASES, SPRING_RELEASES, Release
+
+_RATE = 10
+_QUICKLY = {"step_s": 30, "watch_s": 30, "ready_s": 120, "grace_s": 2}
+_LONGEST_S = 900
+_AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
+_BUILT = ROOT / ".bench/zoo"
+_BREAKER = "{failure: {slower-than: 1s}, open-when: {in-a-row: 3}}"
+_Start = Callable[[], subprocess.Popen[bytes]]
+
+
+class Ending(NamedTuple):
+    """How a rollout ended."""
+
+    release: Release
+    state: str
+    strikes: list[str]
+    first_s: float
+    """From the first share to the first strike."""
+    harmed: int
+
+    @property
+    def is_expected(self) -> bool:
+        return self.state == ("reverting" if self.release.kind == "caught" else "retiring")
+
+    def __str__(self) -> str:
+        what = {"reverting": "rolled back", "retiring": "promoted"}.get(self.state, self.state)
+        strikes = f"{', '.join(self.strikes)}; first after {self.first_s:.0f} s" * bool(
+            self.strikes
+        )
+        mark = "" if self.is_expected else "  UNEXPECTED"
+        return f"{self.release.name:15}{what:13}{self.harmed:5} harmed  {strikes}{mark}"
+
+
+class Users:
+    """The callers of one service. A call is harmed unless its body is `right`, or at a time-out."""
+
+    def __init__(self, http: aiohttp.ClientSession, url: str, release: str) -> None:
+        self._http, self._url, self._release = http, url, release
+        self.calls = self.harmed = 0
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(4 * (self._release == "deadlocks")):
+                tasks.create_task(self._one_after_another())
+            while self._release != "deadlocks":
+                await asyncio.sleep(random.expovariate(_RATE))
+                tasks.create_task(self._call())
+
+    async def _one_after_another(self) -> None:
+        while True:
+            self.harmed += 1
+            is_right = await self._get(f"/items/{random.randrange(1000)}", None)
+            self.harmed -= is_right
+            await asyncio.sleep(0.3)
+
+    async def _call(self) -> None:
+        draw, path = random.random(), f"/items/{random.randrange(1000)}"
+        if self._release == "long-polls" and draw < 0.13:
+            await (self._get("/poll", 5) if draw < 0.03 else self._get(path, 0.05))
+            return
+        if draw < 0.2:
+            path = {"new-endpoint": "/new", "scanned": "/.env"}.get(self._release, path)
+        is_right = await self._get(path, 2)
+        self.calls += 1
+        self.harmed += not is_right
+
+    async def _get(self, path: str, patience_s: float | None) -> bool:
+        with suppress(aiohttp.ClientError, TimeoutError):
+            async with (
+                asyncio.timeout(patience_s),
+                self._http.get(self._url + path, allow_redirects=False) as answer,
+            ):
+                return await answer.read() == b"right"
+        return False
+
+
+async def _roll_out(
+    place: Place, service: str, release: Release, users: Users, start: _Start, **plan: Any
+) -> Ending:
+    """Roll out one version under a supervisor that restarts it."""
+    harmed, deadline_s = users.harmed, time.monotonic() + _LONGEST_S
+    await place.post("/rollouts/default", service=service, **plan)
+    process, found = start(), await place.rollout(service)
+    outage = place.folder / f"{service}.outage"
+    while found["state"] not in ("done", "rolled-back") and time.monotonic() < deadline_s:
+        await asyncio.sleep(3)
+        process = process if process.poll() is None else start()
+        found = await place.rollout(service)
+        shifts_ms = [each["time_ms"] for each in found["events"] if each["percent"] == 25]
+        outage.unlink(missing_ok=True)
+        if release.name == "outage" and shifts_ms and time.time() < shifts_ms[0] / 1000 + 30:
+            outage.touch()
+    if release.name == "fails" and found["state"] == "rolled-back":
+        await asyncio.to_thread(stop, process)
+        await until(lambda: _is_tidy(place, service))
+        process, calls = start(), users.calls
+        await until(lambda: place.runs(service, plan["to"]))
+        await until(lambda: _holds(users.calls > calls + 20 * _RATE))
+    harmed = users.harmed - harmed
+    if found["state"] != "done":
+        await asyncio.to_thread(stop, process)
+    events = found["events"]
+    strikes = [e for e in events if e["state"] in ("withdrawn", "reverting")]
+    shifted_ms = next((e["time_ms"] for e in events if e["percent"]), found["started_ms"])
+    return Ending(
+        release,
+        next((e["state"] for e in events if e["state"] in ("retiring", "reverting")), "undecided"),
+        [each["sign"] or each["cause"] for each in strikes],
+        (strikes[0]["time_ms"] - shifted_ms) / 1000 if strikes else 0,
+        harmed,
+    )
+
+
+async def _holds(condition: bool) -> bool:
+    return condition
+
+
+async def _is_tidy(place: Place, service: str) -> bool:
+    return bool((await place.rollout(service))["is_tidy"])
+
+
+async def _scan(place: Place, ports: Sequence[int]) -> None:
+    while True:
+        await asyncio.sleep(0.5)
+        for port in ports:
+            with suppress(aiohttp.ClientError):
+                await (await place.http.get(f"http://127.0.0.1:{port}/wp-admin")).read()
+
+
+async def _python(
+    place: Place, service: str, release: Release, users: Users, starting: asyncio.Semaphore
+) -> Ending:
+    ports = {"v1": free_port(), "v2": free_port()}
+
+    def start(version: str) -> subprocess.Popen[bytes]:
+        program = sys.executable, "-m", "benchmarks.zoo.service"
+        name = f"{service}.{version}"
+        return place.start(name, *program, service, release.name, version, ports[version])
+
+    async with starting:
+        old = start("v1")
+        await until(lambda: place.runs(service, "v1"))
+    async with asyncio.TaskGroup() as tasks:
+        calling = [tasks.create_task(users.run())]
+        if release.name == "scanned":
+            calling.append(tasks.create_task(_scan(place, [*ports.values()])))
+        await asyncio.sleep(20)
+        new = partial(start, "v2")
+        ending = await _roll_out(place, service, release, users, new, to="v2", **_QUICKLY)
+        for each in calling:
+            each.cancel()
+    await asyncio.to_thread(stop, old)
+    print(ending, flush=True)
+    return ending
+
+
+async def _spring(place: Place, releases: Sequence[Release], users: Users) -> list[Ending]:
+    """Roll out one release after another, since each takes a JVM."""
+
+    def start(version: str, *arguments: str) -> subprocess.Popen[bytes]:
+        port = free_port()
+        run = "run", "spring", "--host", "127.0.0.1", "--port", port, "--version", version
+        java = "java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m"
+        agent = f"-javaagent:{_BUILT}/opentelemetry-javaagent.jar"
+        path = f"{_BUILT}/target/classes:{_BUILT}/target/dependency/*"
+        settings = f"--server.port={port}", "--server.address=127.0.0.1", *arguments
+        return place.start(
+            f"spring.{version}",
+            *(*COMMAND, *run, "--", *java, agent, "-cp", path, "zoo.Notices", *settings),
+            OTEL_RESOURCE_ATTRIBUTES=f"service.name=spring,service.version={version}",
+        )
+
+    start("v1")
+    await until(lambda: place.runs("spring", "v1"))
+    endings = []
+    async with asyncio.TaskGroup() as tasks:
+        calling = tasks.create_task(users.run())
+        await asyncio.sleep(20)
+        for each in releases:
+            new = partial(start, each.name, *each.arguments)
+            plan = {} if each.name == "sql-200" else _QUICKLY | {"ready_s": 600}
+            endings.append(await _roll_out(place, "spring", each, users, new, to=each.name, **plan))
+            print(endings[-1], flush=True)
+        calling.cancel()
+    return endings
+
+
+def _build_spring() -> None:
+    shutil.copytree(Path(__file__).with_name("spring"), _BUILT, dirs_exist_ok=True)
+    copy = f"-Dartifact={_AGENT}", "-DoutputDirectory=.", "-Dmdep.stripVersion"
+    for goals in (("compile", "dependency:copy-dependencies"), ("dependency:copy", *copy)):
+        subprocess.run(["mvn", "-q", "-B", *goals], cwd=_BUILT, check=True)
+
+
+async def _front(front: str, only: str, folder: Path) -> list[Ending]:
+    """Run the releases behind the SDK, behind the gateway, or as Spring behind the gateway."""
+    releases = [
+        e for e in (SPRING_RELEASES if front == "spring" else RELEASES) if re.search(only, e.name)
+    ]
+    services = ["spring"] if front == "spring" else [each.name for each in releases]
+    unlimited = aiohttp.ClientTimeout()
+    async with aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(limit=0), timeout=unlimited
+    ) as http:
+        place = Place(folder, http)
+        try:
+            await until(lambda: place.get("/api/v1/telemetry/status"))
+            entries = [f"{{match: {{path: /{e}/*}}, strip: /{e}, forward: {e}}}" for e in services]
+            for rules in (
+                f"{{kind: entry, service: gateway, rules: [{', '.join(entries)}]}}",
+                f"{{kind: breaker, service: trips-breaker, rules: [{_BREAKER}]}}",
+            ):
+                await place.post("/rules/default", content=rules)
+            if front == "sdk":
+                async with (
+                    ssgovern.connect(place.address, client_name="web", cache_dir=None) as registry,
+                    ssgovern.aiohttp.session(registry, timeout=unlimited) as governed,
+                ):
+                    return await _side_by_side(place, releases, governed, "http://")
+            port = free_port()
+            place.start("gateway", *COMMAND, "gateway", "--port", port, "--concurrency", 1)
+            await until(lambda: _holds("serves" in (folder / "gateway.log").read_text()))
+            url = f"http://127.0.0.1:{port}/"
+            if front == "spring":
+                return await _spring(place, releases, Users(http, f"{url}spring", ""))
+            return await _side_by_side(place, releases, http, url)
+        finally:
+            place.close()
+
+
+def _side_by_side(
+    place: Place, releases: Sequence[Release], http: aiohttp.ClientSession, url: str
+) -> Awaitable[list[Ending]]:
+    starting = asyncio.Semaphore(3)
+    return asyncio.gather(
+        *(_python(place, e.name, e, Users(http, url + e.name, e.name), starting) for e in releases)
+    )
+
+
+def main() -> int:
+    fronts = ["sdk", "gateway", "spring"]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--fronts", nargs="+", choices=fronts, default=fronts)
+    parser.add_argument("--only", default="", help="the releases whose names match this")
+    arguments = parser.parse_args()
+    logging.getLogger("ssgovern").setLevel(logging.ERROR)
+    if "spring" in arguments.fronts:
+        _build_spring()
+    is_expected = True
+    for front in arguments.fronts:
+        # Envoy's sockets need a short path.
+        folder = Path(tempfile.mkdtemp(prefix="zoo"))
+        print(f"==> zoo: {front}, in {folder}", flush=True)
+        endings = asyncio.run(_front(front, arguments.only, folder))
+        if all(each.is_expected for each in endings):
+            shutil.rmtree(folder)
+        else:
+            is_expected = False
+    return 0 if is_expected else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

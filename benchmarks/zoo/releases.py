@@ -1,0 +1,54 @@
+"""The releases of the zoo, and how each should end. `service.py` acts them out."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+
+class Release(NamedTuple):
+    """A new version. It should be `caught`, or be promoted as `good`, or leaves no trace."""
+
+    name: str
+    text: str
+    kind: Literal["caught", "good", "unseen"] = "caught"
+    arguments: tuple[str, ...] = ()
+    """Those of the Spring application."""
+
+
+RELEASES = (
+    Release("fails", "Answers 500, and is restarted after the rollback"),
+    Release("one-route", "Answers 500 on one route of five"),
+    Release("wears-out", "Fails from its 60th call on, as with a leaking pool"),
+    Release("cut-off", "Breaks off every answer"),
+    Release("hangs", "Hangs; callers give up after 2 s"),
+    Release("deadlocks", "Hangs; four callers wait for ever"),
+    Release("wrong-path", "Answers 404"),
+    Release("wrong-key", "Answers 401 to half of the users"),
+    Release("logs-error", "Answers 200 with an error code, and logs an error"),
+    Release("marks-span", "The same, but only marks its span as failed"),
+    Release("hides-sql", "The same, and only its SQL fails"),
+    Release("slow", "Takes 150 ms longer"),
+    Release("trips-breaker", "Takes 1.2 s, which a breaker counts as a failure"),
+    Release("crashes", "Exits after 20 calls, and is restarted"),
+    Release("never-ready", "Never listens"),
+    Release("wrong-price", "Answers with a wrong price", "unseen"),
+    Release("redirects", "Redirects every call to a log-in page", "unseen"),
+    Release("cold-start", "Is slow for its first 10 s of calls", "good"),
+    Release("new-endpoint", "Has an endpoint for which the old version answers 404", "good"),
+    Release("chatty", "Logs five lines at INFO for each call", "good"),
+    Release("scanned", "A scanner asks every instance for unknown paths", "good"),
+    Release("outage", "The database of both versions is down for 30 s", "good"),
+    Release("long-polls", "Some users are impatient, and some end long polls", "good"),
+)
+SPRING_RELEASES = (
+    Release("sql-200", "Turns SQL errors into status 200, and logs them", "caught", ("--table=x",)),
+    Release("context", "Has another context path", "caught", ("--server.servlet.context-path=/x",)),
+    Release("sleeps", "Hangs", "caught", ("--pause=3600000",)),
+    Release(
+        "sql-quiet",
+        "Turns SQL errors into status 200, and logs nothing",
+        "caught",
+        ("--table=x", "--logs=false"),
+    ),
+    Release("same", "Is unchanged", "good"),
+)
