@@ -110,8 +110,10 @@ async def _roll_out(
 ) -> Ending:
     """Roll out one version under a supervisor that restarts it."""
     harmed, deadline_s = users.harmed, time.monotonic() + _LONGEST_S
-    await place.post("/rollouts/default", service=service, **plan)
-    process, found = start(), await place.rollout(service)
+    async with place.starting:
+        await place.post("/rollouts/default", service=service, **plan)
+        process, found = start(), await place.rollout(service)
+        await asyncio.sleep(3)
     outage = place.folder / f"{service}.outage"
     while found["state"] not in ("done", "rolled-back") and time.monotonic() < deadline_s:
         await asyncio.sleep(3)
@@ -158,9 +160,7 @@ async def _scan(place: Place, ports: Sequence[int]) -> None:
                 await (await place.http.get(f"http://127.0.0.1:{port}/wp-admin")).read()
 
 
-async def _python(
-    place: Place, service: str, release: Release, users: Users, starting: asyncio.Semaphore
-) -> Ending:
+async def _python(place: Place, service: str, release: Release, users: Users) -> Ending:
     ports = {"v1": free_port(), "v2": free_port()}
 
     def start(version: str) -> subprocess.Popen[bytes]:
@@ -168,7 +168,7 @@ async def _python(
         name = f"{service}.{version}"
         return place.start(name, *program, service, release.name, version, ports[version])
 
-    async with starting:
+    async with place.starting:
         old = start("v1")
         await until(lambda: place.runs(service, "v1"))
     async with asyncio.TaskGroup() as tasks:
@@ -262,9 +262,8 @@ async def _front(front: str, only: str, folder: Path) -> list[Ending]:
 def _side_by_side(
     place: Place, releases: Sequence[Release], http: aiohttp.ClientSession, url: str
 ) -> Awaitable[list[Ending]]:
-    starting = asyncio.Semaphore(3)
     return asyncio.gather(
-        *(_python(place, e.name, e, Users(http, url + e.name, e.name), starting) for e in releases)
+        *(_python(place, e.name, e, Users(http, url + e.name, e.name)) for e in releases)
     )
 
 

@@ -43,6 +43,8 @@ class Place:
             "XDG_CACHE_HOME": str(folder),
             "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{otlp_port}",
         }
+        self.starting = asyncio.Semaphore(3)
+        """Held while something starts, so that the starts do not starve the running services."""
         self._processes: list[subprocess.Popen[bytes]] = []
         self.start(
             "node",

@@ -354,7 +354,7 @@ def test_a_step_without_calls_tells_the_receivers_once(monkeypatch: pytest.Monke
         story.begin()
         story.caller.kill()
         story.reach("judging")
-        story.until(lambda: story.stalls)
+        story.until(lambda: story.seen and story.seen.told_steps)
         story.strike_driver_in("judging", "kill")
-        story.wait(120.0)
+        story.wait(30.0)
         assert story.stalls == ["rollout 1 to v2 cannot be judged at 50%"]

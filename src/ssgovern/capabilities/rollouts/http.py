@@ -18,7 +18,7 @@ from ssgovern.model import ServiceKey
 
 _GROUP = f"{PREFIX}/namespaces/{{namespace}}/rollouts/{{group}}"
 _STEERING = (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT)
-_ANSWER_MS = limits.ROLLOUT_START_MS + core_limits.HTTP_FORWARD_MS
+_ANSWER_MS = limits.ROLLOUT_START_MS + core_limits.HTTP_REQUEST_MS
 
 
 def operations_for(port: HttpPort, scope: Scope) -> RolloutOperations:

@@ -25,6 +25,10 @@ _DOUBTFUL_SHARE = 0.1
 """A step with few calls does not pass while so many of them are bad."""
 _MISSED_CALLS = 8.0
 """The calls that must be overdue for a silence. Chance leaves so many out once in 3,000 times."""
+_CHECKS_MAX = 6
+"""The calls of an instance in an interval that may all be health checks."""
+_ENDED_WEIGHT = 4
+"""Each of those makes up for this many overdue calls, since it may have been a real one."""
 _SILENCE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 _NO_EVIDENCE = [1.0] * len(signs.GUESSES)
 
@@ -266,13 +270,18 @@ class Tally(Record):
 
     def _is_silent(self, interval: Interval, given: Circumstances, expected: float) -> bool:
         """Whether calls are sent to the new version and none ends, while the old version's did."""
-        counted = interval.new.signs or {}
-        if interval.new.total or counted.get("ejected"):
+        counted, ended = interval.new.signs or {}, interval.new.total
+        waiting = counted.get("waiting", 0)
+        # A version that hangs may still answer its health checks.
+        is_idle = ended <= _CHECKS_MAX * given.new_instances and (
+            waiting or expected >= _ENDED_WEIGHT * ended
+        )
+        if not is_idle or counted.get("ejected"):
             self.silent_ms, self.missed = 0, 0
             return False
         if "silent" in given.ignored or not self.old.calls:
             return False
-        if overdue := max(counted.get("waiting", 0), expected):
+        if overdue := max(waiting, expected - _ENDED_WEIGHT * ended):
             self.silent_ms += limits.ROLLOUT_INTERVAL_MS
             self.missed += overdue
         # The first long polls and streams of a sound version end late too.

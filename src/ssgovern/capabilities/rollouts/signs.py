@@ -28,7 +28,7 @@ _EVIDENCE_MAX = 30.0
 """The most that one interval adds, so that a hiccup cannot decide."""
 _BASELINE_EVIDENCE_MAX = 10.0
 """The same with all traffic on the new version, where every instance's hiccup counts against it."""
-_BURST_EVIDENCE_MAX = 15.0
+_BURST_EVIDENCE_MAX = 17.0
 """The same for events that come in bursts, of which two in a row must not decide."""
 _FADING = 0.2
 """The evidence of an interval without such a burst."""

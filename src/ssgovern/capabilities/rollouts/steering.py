@@ -21,6 +21,7 @@ from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersi
 from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
+from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
@@ -132,6 +133,8 @@ def _plan_switches(rollout: Rollout, instances: Sequence[Instance], sides: Sides
             is_replaced = each.version != before[each.id]
             if is_enabled.get(each.id, is_replaced or not takes_part(each)):
                 marks.append(Mark(each, enabled=True))
+            else:
+                rollout.disabled[each.id] = each.version
     return marks
 
 
@@ -204,7 +207,7 @@ def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
     if rollout.state in ROLLED_BACK and to and not rollout.is_tidy:
         return [{"name": "not the new version", "to": {"version": but(to)}}]
     if not (to and olds) or (rollout.is_over and not has_losers):
-        return [{"name": "not rolled back", "to": {"version": but()}}] if but() else []
+        return [{"name": KEEPING_OUT, "to": {"version": but()}}] if but() else []
     if rollout.state in PROMOTED:
         # Exclude the loser, so that a third version gets traffic while the rule lasts.
         return [{"name": "not the old version", "to": {"version": ["*", *but(*olds)]}}]

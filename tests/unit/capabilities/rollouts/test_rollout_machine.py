@@ -17,7 +17,7 @@ from ssgovern.capabilities.rollouts.judge import Calls, Interval
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutWarning
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rollouts.starting import completed
-from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
 from ssgovern.capabilities.rules.language.model import RouteRule
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
@@ -268,6 +268,13 @@ def test_silence_counts_only_if_calls_are_overdue(
     assert run.causes() == ["failing"] * is_struck
 
 
+def test_health_checks_do_not_break_a_silence() -> None:
+    """A version that hangs would otherwise be promoted on them."""
+    run = Run()
+    assert run.wait(300, showing(5)) == ("rolled-back", 0)
+    assert run.rollout.events[-2].sign == "silent"
+
+
 def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped() -> None:
     run = Run(sticky="ip")
     run.wait(40, Calls())
@@ -400,6 +407,8 @@ def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
     instances = [instance(1, "v3"), replace(instance(2, "v2"), healthy=False)]
     assert [*marked(rollout, instances).values()] == [(True, 100), (False, 100)]
     assert '"!v2"' in steering.route_text(rollout, has_losers=False)
+    own = check_text("{kind: route, service: orders, rules: [{to: {zone: a}}]}")
+    check_beside(own, [check_text(steering.route_text(rollout, has_losers=False)).document])
     assert "ss-govern rollout admit orders v2" in wording.kept_out(rollout)
     with pytest.raises(NotFoundError, match="name one of v2"):
         machine.admit(rollout, "v9")

@@ -193,7 +193,8 @@ async def finish_last(client: RolloutClient, target: Target, to: str, script: st
     # The node lets a new rollout replace one that waits for a healthy instance of its winner.
     while not last.is_over and last.waits_for != "winner":
         last = await _again(client, last.number)
-    if last.is_over and (failure := await scaler.scale(last)):
+    has_winner = last.running_new if is_promoted else last.running_old
+    if last.is_over and has_winner and (failure := await scaler.scale(last)):
         raise click.ClickException(failure)
 
 
@@ -249,6 +250,8 @@ async def _again(client: RolloutClient, number: int) -> Rollout:
             has_failed = True
             continue
         for each in found:
+            if each.number == number and not (each.is_over or each is newest):
+                raise click.ClickException(f"rollout {newest.number} has replaced rollout {number}")
             if each.number == number:
                 return each
         raise click.ClickException(f"rollout {number} is no longer stored: was a backup restored?")

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
-from ssgovern.capabilities.rules.checking.overlap import hidden_rules, is_impossible
+from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
 from ssgovern.capabilities.rules.language.items import DocumentName, item_group
 from ssgovern.capabilities.rules.language.model import (
@@ -109,7 +109,7 @@ def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> No
         if (each.service, each.kind) == (own.service, own.kind) and each.part != own.part
     ]
     for rule, before in hidden_rules([own, *parts]):
-        if own.title in (rule.document, before.document):
+        if own.title in (rule.document, before.document) and rule.name != KEEPING_OUT:
             blamed = rule if rule.document == own.title else before
             spot = checked.source.find(("rules", blamed.position - 1)).start
             raise fault_at(spot, _why_hidden(rule, before))

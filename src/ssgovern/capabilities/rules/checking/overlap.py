@@ -33,6 +33,8 @@ from ssgovern.capabilities.rules.language.model import (
     in_order,
 )
 
+KEEPING_OUT = "not rolled back"
+"""The rule that outlasts a rollout. A team's rule may hide it, since the instances stay disabled."""
 _PATH = ("path", "")
 _SOME_SEGMENT, _ANY_TEXT = "\ufffe", "\uffff"
 """Unicode's non-characters, which stand in for the wildcards of a path."""
