@@ -86,9 +86,14 @@ class Place:
     async def post(self, path: str, **body: object) -> None:
         """Change something in the namespace. Raises RuntimeError if the node refuses."""
         url = f"http://127.0.0.1:{self._http_port}{_API}{path}"
-        async with self.http.post(url, json=body, headers=_ONCE) as answer:
-            if not answer.ok:
-                raise RuntimeError(await answer.text())
+
+        async def is_accepted() -> bool:
+            async with self.http.post(url, json=body, headers=_ONCE) as answer:
+                if not answer.ok and answer.status != 503:
+                    raise RuntimeError(await answer.text())
+                return answer.ok
+
+        await until(is_accepted)
 
     async def rollout(self, service: str) -> Any:
         """Return a service's newest rollout."""
