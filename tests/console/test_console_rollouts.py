@@ -137,7 +137,7 @@ def test_a_plan_is_approved_once_and_aborted_without_approval(
         shows(ann, "rolled back: aborted")
         wait_until(lambda: [e.enabled for e in company.registry.get("orders")] == [True, False])
         assert not company.registry.configuration.proposals()
-        shows(ann, "gets no calls while another version is healthy")
+        shows(ann, "no calls while another version is healthy")
         assert post("ann", "/commands", command="admit") == 403
 
         audit = opened("admin", "/audit").locator("main")

@@ -192,7 +192,10 @@ def test_statistics_are_freed_without_the_collector(shop: Shop) -> None:
 
 
 def test_requests_whose_callers_gave_up_are_counted(shop: Shop) -> None:
-    """Envoy's statistics omit them. The first three are excused, and a begun stream is good."""
+    """Envoy's statistics omit them. The first three are excused, and a closed stream is good.
+
+    An answer that the instance breaks off has failed.
+    """
     callee = HttpCallee("stuck", "hang")
     with ExitStack() as stack:
         stack.callback(callee.stop)
@@ -223,3 +226,7 @@ def test_requests_whose_callers_gave_up_are_counted(shop: Shop) -> None:
         assert 4 <= failed <= 7
         shop.shows("service=stuck&by=instance", {f"127.0.0.1:{callee.port}": (12, failed)})
         assert shop.rows("service=gateway&by=route")["gateway.entry#stuck"][1]
+
+        callee.mode = "half"
+        assert get(shop.port, "/stuck/1")[0] == 0
+        wait_until(lambda: shop.rows("service=stuck&by=version")["v2"][1] == failed + 1)

@@ -297,7 +297,9 @@ def test_the_pipeline_job_can_be_run_again(shop: Shop) -> None:
     until(lambda: not any(each["healthy"] for each in shop.instances("piped")))
     assert "rollout 3 to v3: promoted" in job("v3")
     assert (running(), shop.rollout("piped")["old_versions"]) == (["v3"], ["v1"])
-    assert shop.run("rollout", "admit", "piped") == "piped: v2 is let in\n"
+    assert shop.rollout("piped")["kept_out"] == ["v2", "v1"]
+    for each in ("v1", "v2"):
+        assert shop.run("rollout", "admit", "piped", each) == f"piped: {each} is let in\n"
     until(lambda: "piped" not in shop.run("rules", "list"))
 
 

@@ -231,7 +231,10 @@ class RolloutDriver:
 
     async def _counts(self, rollout: Rollout) -> list[Interval] | None:
         now_ms = self._wall_ms()
-        if 0 <= now_ms - self._asked_ms < limits.ROLLOUT_COUNTS_EVERY_MS:
+        # Without traffic, the counts only show that a collector answers.
+        is_idle = not rollout.percent and not self._blind
+        every_ms = limits.ROLLOUT_INTERVAL_MS if is_idle else limits.ROLLOUT_COUNTS_EVERY_MS
+        if 0 <= now_ms - self._asked_ms < every_ms:
             return None
         self._asked_ms = now_ms
         oldest_ms = now_ms - limits.ROLLOUT_BASELINE_MS - limits.ROLLOUT_LEASE_MS
@@ -245,7 +248,7 @@ class RolloutDriver:
             self._blind, self._sighted_ms = error.message, 0
             return None
         self._blind, self._sighted_ms = "", self._sighted_ms or now_ms
-        if until_ms < now_ms:
+        if until_ms < now_ms and rollout.percent:
             self._asked_ms = 0
         rollout.cautions.pop("collector", None)
         if any(each.new.signs is None for each in counts):

@@ -82,6 +82,7 @@ class CallSummary(Record):
     p95_ms: float
     failing_at_most: float = Field(description="the highest share of failures that is plausible")
     signs: dict[str, int] = Field(default={}, description="the counts behind the other signs")
+    is_before: bool = Field(default=False, description="both versions, before the last shift")
 
 
 class CallSum(Record):

@@ -119,6 +119,8 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
         _note(rollout, now_ms, "promoted", by=by)
     elif rollout.is_decided:
         advice = ": to go back, roll out the old version" if command == "abort" else ""
+        if rollout.plan.to in rollout.kept_out:
+            advice = ": `admit` lets its version in, or start it again"
         raise RevisionConflictError(f"rollout {rollout.number} is {state}{advice}")
     elif command == "abort":
         _decide(rollout, "reverting", now_ms, "aborted", by=by)
@@ -151,7 +153,9 @@ def admit(rollout: Rollout, version: str) -> None:
         raise NotFoundError(f"cannot admit {version or 'a version'}: {choice}")
     rollout.kept_out = [each for each in out if each != version]
     rollout.admitted.append(version)
-    rollout.is_tidy |= version == rollout.plan.to
+    rollout.is_tidy |= version in (
+        rollout.old_versions if rollout.state == "done" else [rollout.plan.to]
+    )
 
 
 def is_stalled(rollout: Rollout, now_ms: int) -> bool:
@@ -205,6 +209,8 @@ def _proceed_alone(rollout: Rollout, seen: Seen) -> None:
         _prepare(rollout, rollout.step if is_forced else 0, now_ms)
     elif not rollout.is_on_hold:
         _decide(rollout, "retiring", now_ms)
+        # The version that a hotfix replaces is the likeliest to be restarted.
+        _add_kept_out(rollout, rollout.old_versions)
 
 
 def _await_instances(rollout: Rollout, now_ms: int) -> None:
@@ -433,9 +439,13 @@ def _decide(
 
 def _keep_out(rollout: Rollout) -> None:
     """Keep a rolled-back version out, also one that an older node has rolled back."""
-    to = rollout.plan.to
-    if to and rollout.state in ROLLED_BACK and not rollout.is_tidy and to not in rollout.kept_out:
-        rollout.kept_out = [*rollout.kept_out, to][-limits.ROLLOUT_KEPT_OUT_MAX :]
+    if rollout.state in ROLLED_BACK and not rollout.is_tidy:
+        _add_kept_out(rollout, [rollout.plan.to])
+
+
+def _add_kept_out(rollout: Rollout, versions: Sequence[str]) -> None:
+    out = dict.fromkeys(filter(None, (*rollout.kept_out, *versions)))
+    rollout.kept_out = [*out][-limits.ROLLOUT_KEPT_OUT_MAX :]
 
 
 def _leave(rollout: Rollout, seen: Seen) -> None:
@@ -501,6 +511,7 @@ def _note(
     )
     if tally is not None:
         event.new, event.old = tally.new.summary(), tally.old.summary()
+        event.old.is_before = bool(tally.baseline_until_ms)
     rollout.events.append(event)
     # The first event names the start.
     del rollout.events[1 : max(1, len(rollout.events) + 1 - limits.ROLLOUT_EVENTS_MAX)]

@@ -18,7 +18,12 @@ from ssgovern.capabilities.telemetry.alarms.ledger import Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallsOverTime, SignCount
 from ssgovern.capabilities.telemetry.ingest.batch import CallView
-from ssgovern.capabilities.telemetry.queries import NO_SUCH_QUERY, CallSeriesQuery, SignsQuery
+from ssgovern.capabilities.telemetry.queries import (
+    NO_SUCH_QUERY,
+    CallSeriesQuery,
+    SignsQuery,
+    TopologyQuery,
+)
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import UnavailableError, UnsupportedTypeError
 from ssgovern.model import Instance
@@ -56,6 +61,9 @@ class Observer(Protocol):
     ) -> list[Interval]:
         """Return every interval that begins in a range, empty ones too."""
 
+    async def versions(self, rollout: Rollout) -> list[str]:
+        """Return the versions that had calls outside of lanes in the last minutes."""
+
     async def firing(self, rollout: Rollout) -> list[str]:
         """Return the alarms of `fail_on` that fire."""
 
@@ -89,6 +97,13 @@ class TelemetryObserver:
         signs = await self._signs(SignsQuery.model_validate(scope))
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
         return intervals_of(rollout, roster, starts_ms, found.series, signs)
+
+    async def versions(self, rollout: Rollout) -> list[str]:
+        """Return the versions that had calls outside of lanes in the last minutes."""
+        query = TopologyQuery(namespace=rollout.namespace, around=rollout.service, layers=True)
+        edges = (await self._telemetry.ask(self._cluster, query, None)).edges
+        layers = (each for edge in edges if edge.callee == rollout.service for each in edge.layers)
+        return sorted({each.version for each in layers if not each.lane} - {""})
 
     async def _signs(self, query: SignsQuery) -> list[SignCount] | None:
         """Return None if a collector is too old, since those of the others would be one-sided."""

@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Literal, NamedTuple
 
-SignName = Literal["failing", "ejected", "4xx", "dependencies", "error-logs", "slow", "silent"]
+SignName = Literal[
+    "failing", "ejected", "4xx", "3xx", "dependencies", "error-logs", "slow", "silent"
+]
 Evidence = list[float]
 
 GUESSES = (2.0, 5.0, 20.0, 100.0)
@@ -37,6 +40,8 @@ _GRAVE_CALLS = 5
 """So many failures decide at once, if they are half of the calls and the old version has none."""
 _4XX_FLOOR, _ERRORS_FLOOR = 0.1, 0.02
 """Fewer 4xx, and fewer error lines or failed dependencies, for each call are normal."""
+_3XX_FLOOR = 0.9
+"""High, because a version that improves caching answers far more calls with 304."""
 _EVERY_CALL, _EVERY_CALL_MIN = 0.9, 2
 """With errors in this share of at least so many calls, the calls are their likely cause."""
 _CONFIRMED_FLOOR = 0.5
@@ -87,8 +92,8 @@ def _slow(seen: Comparison) -> Evidence | None:
     return _capped(evidence, _most(seen) if new.bad >= TAIL * new.calls else 1.0)
 
 
-def _rejecting(seen: Comparison) -> Evidence | None:
-    """Test the 4xx. A scanner adds some, while a broken version also lacks its other answers."""
+def _turning_away(seen: Comparison, *, floor: float) -> Evidence | None:
+    """Test 4xx or 3xx. A scanner adds some, while a broken version also lacks its other answers."""
     new, old = seen.new, seen.old
     if not (new.calls and old.calls):
         return None
@@ -99,7 +104,7 @@ def _rejecting(seen: Comparison) -> Evidence | None:
     if others <= 0:
         # The inverse of the chance that none of the expected calls came.
         evidence = [max(each, math.exp(min(expected, _EXPONENT_MAX))) for each in evidence]
-    return _of_bursts(seen, evidence, _4XX_FLOOR)
+    return _of_bursts(seen, evidence, floor)
 
 
 def _erring(seen: Comparison) -> Evidence | None:
@@ -120,13 +125,14 @@ def _ejected(seen: Comparison) -> Evidence:
 TESTS: dict[SignName, Callable[[Comparison], Evidence | None]] = {
     "failing": _failing,
     "ejected": _ejected,
-    "4xx": _rejecting,
+    "4xx": partial(_turning_away, floor=_4XX_FLOOR),
+    "3xx": partial(_turning_away, floor=_3XX_FLOOR),
     "dependencies": _erring,
     "error-logs": _erring,
     "slow": _slow,
 }
 """The first that strikes is named. A test returns None if the interval shows nothing."""
-COUNTED: tuple[SignName, ...] = ("4xx", "dependencies", "error-logs", "ejected")
+COUNTED: tuple[SignName, ...] = ("4xx", "3xx", "dependencies", "error-logs", "ejected")
 """The signs that collectors count besides the calls."""
 
 
@@ -157,7 +163,7 @@ def _differs(new: Side, old: Side) -> bool:
 
 
 def _of_bursts(seen: Comparison, evidence: Evidence, floor: float) -> Evidence:
-    floor = _CONFIRMED_FLOOR if seen.is_baseline and seen.was_side_by_side else floor
+    floor = max(floor, _CONFIRMED_FLOOR) if seen.is_baseline and seen.was_side_by_side else floor
     is_many = seen.new.bad >= floor * seen.new.calls
     return _capped(evidence, min(_most(seen), _BURST_EVIDENCE_MAX) if is_many else _FADING)
 

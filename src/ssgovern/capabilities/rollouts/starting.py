@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import pairwise
 
 from ssgovern.capabilities.rollouts import limits, machine, steering
@@ -40,6 +41,10 @@ def completed(plan: RolloutPlan) -> RolloutPlan:
     """Return a plan whose last step is all traffic. Raises InvalidArgumentError."""
     if bool(plan.to) == bool(plan.config):
         raise InvalidArgumentError("name either the new version or an item", field="to")
+    if plan.to != plan.to.strip():
+        raise InvalidArgumentError(
+            f"the version {plan.to!r} begins or ends with a blank", field="to"
+        )
     if plan.config:
         check_name("config", plan.config)
         for name, default in (("sticky", ""), ("by", "shares"), ("instances", 0)):
@@ -94,6 +99,11 @@ async def survey(
         _survey_versions(rollout, last, instances, running)
         await _survey_callers(rollout, registry)
     if rollout.is_alone:
+        if last is None and not rollout.old_versions:
+            # Only telemetry remembers a version whose instances have crashed. It may be down too.
+            with suppress(UnavailableError):
+                others = {each.version for each in instances} | {plan.to}
+                rollout.old_versions = sorted({*await observer.versions(rollout)} - others)
         return is_approved
     if lanes := {each.metadata.get("lane", "") for each in instances} - {""}:
         rollout.cautions["lanes"] = ", ".join(sorted(lanes)[:_NAMED_MAX])
@@ -115,6 +125,8 @@ def _survey_versions(
     serving = [each for each in running if each.version not in lost] or running
     if old := [each for each in serving if each.version != to]:
         rollout.old_instances, rollout.old_versions = len(old), sorted({e.version for e in old})
+        if lost.issuperset(rollout.old_versions):
+            rollout.cautions["rejected"] = ""
         return
     rollout.is_alone, size = True, 1
     if last is not None and last.plan.to:

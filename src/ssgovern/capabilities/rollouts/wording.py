@@ -59,6 +59,10 @@ _SIGNS = {
     ),
     "ejected": ("callers have ejected instances of {new}", "调用方摘除了 {new} 的实例"),
     "4xx": ("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
+    "3xx": (
+        "{new} redirects nearly every call, unlike {old}",
+        "{new} 几乎重定向了所有调用，而 {old} 没有",
+    ),
     "dependencies": (
         "the calls that {new} makes fail more often than those of {old}",
         "{new} 发出的调用比 {old} 的更常失败",
@@ -67,9 +71,10 @@ _SIGNS = {
 }
 _SIGN_COUNTS = {
     "4xx": ("{} answered with 4xx", "{} 次应答为 4xx"),
+    "3xx": ("{} answered with 3xx", "{} 次应答为 3xx"),
     "dependencies": ("{} of its own calls failed", "它发出的调用有 {} 次失败"),
     "error-logs": ("{} error lines", "{} 行错误日志"),
-    "ejected": ("seen ejected {} times", "{} 次处于被摘除状态"),
+    "ejected": ("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
 }
 _WAITS: dict[Wait, tuple[str, str]] = {
     "": ("", ""),
@@ -104,11 +109,11 @@ _ALONE = (
 )
 _KEPT_OUT = (
     (
-        "{names} (rolled back) gets no calls while another version is healthy, even after a "
-        "restart. Let it in with a new rollout, or with: {command}"
+        "{names}: no calls while another version is healthy, even after a restart. "
+        "Let a version in with a new rollout, or with: {command}"
     ),
     (
-        "{names}（已回滚）在有其他健康版本时不会收到调用，重启后也是如此。"
+        "{names} 在有其他健康版本时不会收到调用，重启后也是如此。"
         "要放行，请重新发布该版本，或执行：{command}"
     ),
 )
@@ -153,6 +158,10 @@ _WARNINGS = {
         "no old instance is healthy, so {new} is not judged: it is promoted once it is ready",
         "没有健康的旧实例，因此不评判 {new}：就绪后即全量发布",
     ),
+    "rejected": (
+        "only {old} serves, which has lost a rollout before: `promote --all` skips the comparison",
+        "只有曾在发布中落败的 {old} 在提供服务：`promote --all` 可以跳过比较",
+    ),
     "lanes": (
         (
             "instances in a lane ({detail}) take no part. If they use OpenTelemetry, they need the "
@@ -164,8 +173,8 @@ _WARNINGS = {
         ),
     ),
     "collector": (
-        "a collector is too old to count 4xx, dependencies, error logs and ejections: upgrade it",
-        "有采集器版本过旧，无法统计 4xx、依赖、错误日志和摘除：请升级",
+        "a collector is too old to count statuses, dependencies, error logs and ejections: upgrade it",
+        "有采集器版本过旧，无法统计状态码、依赖、错误日志和摘除：请升级",
     ),
     "no-calls": (
         "no call was counted just before the start: a step waits for calls, or for `promote`",
@@ -301,7 +310,8 @@ def counts(rollout: Rollout, new: CallSummary, old: CallSummary, language: int =
         "{name}: {e.failed} of {e.calls} calls failed, p95 {e.p95_ms:g} ms",
         "{name}：{e.calls} 次调用中 {e.failed} 次失败，p95 {e.p95_ms:g} ms",
     )[language]
-    sides = (new_name(rollout, language), new), (old_name(rollout, language), old)
+    other = ("before", "此前")[language] if old.is_before else old_name(rollout, language)
+    sides = (new_name(rollout, language), new), (other, old)
     comma, semicolon = ((", ", "; "), ("，", "；"))[language]
     return semicolon.join(
         comma.join([form.format(name=name, e=each), *sign_counts(each, language)])

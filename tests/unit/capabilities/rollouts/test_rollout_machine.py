@@ -193,6 +193,7 @@ def showing(calls: int = 500, **signs: int) -> Calls:
 SIGNS = {
     "failing": FAILING,
     "4xx": showing(_4xx=500),
+    "3xx": showing(_3xx=500),
     "dependencies": showing(dependencies=100),
     "error-logs": showing(error_logs=100),
     "ejected": showing(ejected=2),
@@ -223,6 +224,10 @@ def test_events_that_grow_with_the_instances_blame_no_small_share() -> None:
     run = Run()
     run.wait(150, showing(70, _4xx=20, error_logs=5), showing(970, _4xx=20, error_logs=5))
     assert run.causes() == []
+
+
+def test_better_caching_is_no_redirect() -> None:
+    assert Run().wait(1_500, showing(_3xx=400)) == ("done", 100)
 
 
 def test_a_scanner_during_the_watch_adds_calls_and_takes_none() -> None:

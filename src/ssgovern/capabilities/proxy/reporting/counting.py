@@ -20,6 +20,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     ATTEMPT_SERIES_MAX,
     CALLEE_SIDE,
     CALLER_SIDE,
+    NO_ANSWER,
     OTHER,
     RETRIED_SIDE,
     AttemptKey,
@@ -138,18 +139,25 @@ class ProxyTally:
         self._called = called
 
     def add_abandoned(self, requests: Mapping[Abandoned, int], entries: Collection[str]) -> None:
-        """Count the requests whose callers left. Call this after `add_sent`."""
+        """Count the requests without a whole answer. Call this after `add_sent`."""
         own, version = self._service, self._version
-        for (listener, cell, cluster, address, entry), count in requests.items():
+        for (listener, cell, cluster, address, entry, is_broken), count in requests.items():
+            status = NO_ANSWER if is_broken else ABANDONED
+            series: list[SeriesKey] = []
             if listener != "outbound":
                 route = entry if listener == "gateway" and entry in entries else ""
-                key = ("", own, route, "", ABANDONED, "", version, CALLEE_SIDE)
-                _add(self.series, key, count, {cell: 1})
+                series.append(("", own, route, "", status, "", version, CALLEE_SIDE))
             if found := self._member_at(cluster, address):
                 (callee, _, lane, _), (instance, its) = found
-                key = (own, callee, "", "", ABANDONED, lane, its, CALLER_SIDE)
+                series.append((own, callee, "", "", status, lane, its, CALLER_SIDE))
+                _add(self.attempts, (own, callee, instance, its, status), count, {cell: 1})
+                _take(self.attempts.get((own, callee, instance, its, _GOOD)), count * is_broken)
+            for key in series:
                 _add(self.series, key, count, {cell: 1})
-                _add(self.attempts, (own, callee, instance, its, ABANDONED), count, {cell: 1})
+                left = count * is_broken
+                for other, cells in self.series.items() if left else ():
+                    if (other[:2], other[4:]) == (key[:2], (_GOOD, *key[5:])):
+                        left -= _take(cells, left)
 
     def standing(
         self,
@@ -247,6 +255,15 @@ def _find_grpc_failures(routes: Sequence[Responses], failed_attempts: int) -> No
     hidden = failed_attempts - sum(each.classes[_FAILED] + each.retried for each in routes)
     for index, count in divided(min(max(0, hidden), sum(good.values())), good).items():
         routes[index].classes.update({_GOOD: -count, _FAILED: count})
+
+
+def _take(cells: Counter[int] | None, count: int) -> int:
+    """Remove calls that turned out to have failed, unless an earlier interval has them."""
+    if not cells:
+        return 0
+    taken = Counter(divided(min(count, cells.total()), cells))
+    cells -= taken
+    return taken.total()
 
 
 def _add(into: dict[_K, Counter[int]], key: _K, count: int, cells: Mapping[int, int]) -> None:

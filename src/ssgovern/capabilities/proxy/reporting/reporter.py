@@ -96,12 +96,12 @@ class EnvoyCounts(CallCounts):
         tally.add_abandoned(abandoned, entries)
         self.standing = tuple(tally.standing(grown, abandoned, statistics.read_ejected(hosts)))
         series, tally.series = tally.series, {}
-        return [CallSeries(*key, cells) for key, cells in series.items()]
+        return [CallSeries(*key, cells) for key, cells in series.items() if cells]
 
     def drain_attempts(self) -> dict[AttemptKey, dict[int, int]]:
         """Return the attempts that the last `drain` found."""
         attempts, self._tally.attempts = self._tally.attempts, {}
-        return dict(attempts)
+        return {key: cells for key, cells in attempts.items() if cells}
 
     def _read(self) -> tuple[dict[str, statistics.Responses], str]:
         """Return the statistics that have grown, and the hosts of the clusters among them."""

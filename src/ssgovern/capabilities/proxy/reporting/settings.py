@@ -45,9 +45,10 @@ _CONTINUING: Resource = {
 
 
 def _abandoned_log(listener: str) -> Resource:
-    """Return the log of the requests without an answer, which Envoy's statistics leave out."""
+    """Return the log of the requests without a whole answer, which Envoy's statistics miss."""
     no_status = {"op": "EQ", "value": {"default_value": 0, "runtime_key": "ssg.no_status"}}
-    line = f"{listener} %DURATION% %UPSTREAM_CLUSTER% %UPSTREAM_HOST% %REQ({ENTRY_HEADER})%"
+    outcome = "%RESPONSE_CODE% %RESPONSE_CODE_DETAILS% %DURATION%"
+    line = f"{listener} {outcome} %UPSTREAM_CLUSTER% %UPSTREAM_HOST% %REQ({ENTRY_HEADER})%"
     settings = extension(
         "access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig",
         common_config={
@@ -59,7 +60,8 @@ def _abandoned_log(listener: str) -> Resource:
         disable_builtin_labels=True,
         body={"string_value": line},
     )
-    only = {"status_code_filter": {"comparison": no_status}}
+    reset = {"response_flag_filter": {"flags": ["UC", "UR", "UPE"]}}
+    only = {"or_filter": {"filters": [{"status_code_filter": {"comparison": no_status}}, reset]}}
     return {"name": "abandoned", "filter": only, "typed_config": settings}
 
 

@@ -41,21 +41,25 @@ class Responses:
 
 
 class Abandoned(NamedTuple):
-    """A kind of request whose caller left before the answer began. `-` stands for none."""
+    """A kind of request whose caller left before the answer began, or whose answer broke off."""
 
     listener: str
     cell: int
     cluster: str
     address: str
     entry: str
+    is_broken: bool
+    """Whether the instance broke off an answer that the statistics have counted as a 2xx."""
 
 
 def read_abandoned(line: str) -> Abandoned | None:
-    """Read a line of the log that `settings` defines; None if the request reached no instance."""
-    listener, took_ms, cluster, address, entry = line.split(" ", 4)
-    if address == "-" or not took_ms.isdecimal():
+    """Read a line of the log that `settings` defines; None if there is nothing to count."""
+    listener, status, details, took_ms, cluster, address, entry = line.split(" ", 6)
+    is_broken = status[0] == "2" and details.startswith("upstream_reset_after_response_started")
+    if address == "-" or not took_ms.isdecimal() or not (is_broken or status == "0"):
         return None
-    return Abandoned(listener, cell_of(int(took_ms) + 0.5), cluster, address, unquote(entry))
+    cell = cell_of(int(took_ms) + 0.5)
+    return Abandoned(listener, cell, cluster, address, unquote(entry), is_broken)
 
 
 def read_ejected(text: str) -> list[tuple[str, str]]:

@@ -115,10 +115,10 @@ def show(target: Target, rollout: Rollout) -> None:
     }
     print_facts({name: each for name, each in facts.items() if each})
     new, old = rollout.tally.new.summary(), rollout.tally.old.summary()
-    earlier = ", before" if rollout.tally.baseline_until_ms else ""
+    other = "before" if rollout.tally.baseline_until_ms else wording.old_name(rollout)
     sides = (
         (wording.new_name(rollout), rollout.running_new, new),
-        (wording.old_name(rollout) + earlier, rollout.running_old, old),
+        (other, rollout.running_old, old),
     )
     click.echo()
     print_table(

@@ -34,7 +34,7 @@ from ssgovern.capabilities.rules.language.model import (
 )
 
 KEEPING_OUT = "not rolled back"
-"""The rule that outlasts a rollout. A team's rule may hide it, since the instances stay disabled."""
+"""The rule that outlasts a rollout. A team's rule may hide it: the instances stay disabled."""
 _PATH = ("path", "")
 _SOME_SEGMENT, _ANY_TEXT = "\ufffe", "\uffff"
 """Unicode's non-characters, which stand in for the wildcards of a path."""

@@ -29,6 +29,7 @@ DURATION_US_MAX = 86_400_000_000
 OTHER = "(other)"
 FAILED_CLASSES = (0, 5)
 """The status classes of failed calls: no answer, and 5xx or whatever counts as one."""
+_STATUS_SIGNS: dict[int, Sign] = {3: "3xx", 4: "4xx"}
 _PID = re.compile(r"#[0-9]+\Z")
 
 TRACE_ID = struct.Struct(">qq")
@@ -251,8 +252,8 @@ class TelemetryBatch:
         """Count calls against the instance of their callee. `histogram` is not kept."""
         namespace, _, callee, _, _, status_class, _, version, view = name
         key = namespace, callee, instance, version, status_class in FAILED_CLASSES, view
-        if status_class == 4:
-            self.add_signs((namespace, callee, instance, version, "4xx", view), histogram)
+        if sign := _STATUS_SIGNS.get(status_class):
+            self.add_signs((namespace, callee, instance, version, sign, view), histogram)
         if (earlier := self.attempts.get(key)) is None:
             self.attempts[key] = histogram.copy()
         else:
