@@ -130,7 +130,7 @@ async def _roll_out(
         await until(lambda: place.runs(service, plan["to"]))
         await until(lambda: _holds(users.calls > calls + 20 * _RATE))
     harmed = users.harmed - harmed
-    if found["state"] != "done":
+    if found["state"] != "done" or service != "spring":
         await asyncio.to_thread(stop, process)
     events = found["events"]
     strikes = [e for e in events if e["state"] in ("withdrawn", "reverting")]

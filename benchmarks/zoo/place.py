@@ -71,6 +71,8 @@ class Place:
 
     def close(self) -> None:
         """Stop all processes, the node last."""
+        for process in self._processes[1:]:
+            process.terminate()
         for process in reversed(self._processes):
             stop(process)
 
@@ -89,7 +91,7 @@ class Place:
 
         async def is_accepted() -> bool:
             async with self.http.post(url, json=body, headers=_ONCE) as answer:
-                if not answer.ok and answer.status != 503:
+                if not answer.ok and answer.status not in (503, 504):
                     raise RuntimeError(await answer.text())
                 return answer.ok
 

@@ -173,8 +173,8 @@ _WARNINGS = {
         ),
     ),
     "collector": (
-        "a collector is too old to count statuses, dependencies, error logs and ejections: upgrade it",
-        "有采集器版本过旧，无法统计状态码、依赖、错误日志和摘除：请升级",
+        "a collector is too old, so only the signs failing, slow and silent count: upgrade it",
+        "有采集器版本过旧，只能使用 failing、slow 和 silent 三个迹象：请升级",
     ),
     "no-calls": (
         "no call was counted just before the start: a step waits for calls, or for `promote`",

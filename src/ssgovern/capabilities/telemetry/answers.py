@@ -134,8 +134,8 @@ Sign = Literal[
 """What is counted of an instance besides its calls and their failures.
 
 In turn: its answers with status 3xx and 4xx, the failed calls that it made, its error lines, the
-callers that had ejected it, the calls that waited while it ended none, any record of an OpenTelemetry
-process whose resource names a lane, and the calls of which it sent spans.
+callers that had ejected it, the calls that waited while it ended none, any record of an
+OpenTelemetry process whose resource names a lane, and the calls of which it sent spans.
 """
 
 
