@@ -329,6 +329,7 @@ def test_a_bad_version_is_rolled_back(shop: Shop, service: str, reason: str) -> 
     assert shop.causes(service) == [service, service]
     assert not [*shop.folder.glob(f"{service}.v2.*.pid")]
     assert f"v2 {reason}" in shop.run("changes", service)
+    assert "--enable" not in shop.run("changes", service, "--json")
     until(lambda: f"{service}: rollout 1 to v2, rolled back".encode() in shop.told())
 
 

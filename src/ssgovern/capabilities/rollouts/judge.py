@@ -63,6 +63,8 @@ class Circumstances(NamedTuple):
     """The share of the calls that was certainly sent to the new version, from 0 to 1."""
     patience_ms: int = 0
     """How long callers may take to find a new instance."""
+    stuck: int = 0
+    """The calls that waited at the last strike. Their callers may send no others."""
     was_side_by_side: bool = False
     """Whether steps compare both versions before the new one has all traffic."""
 
@@ -158,6 +160,7 @@ class Tally(Record):
     baseline_has_gaps: bool = Field(default=False, description="whether one of them had no call")
     baseline_has_signs: bool = Field(default=False, description="whether all of them had signs")
     silent_ms: int = Field(default=0, description="for how long the new version has ended no call")
+    waiting: int = Field(default=0, description="the calls that callers last reported as waiting")
     missed: float = Field(default=0, description="the calls that it should have ended by then")
 
     @property
@@ -272,7 +275,8 @@ class Tally(Record):
     def _is_silent(self, interval: Interval, given: Circumstances, expected: float) -> bool:
         """Whether calls are sent to the new version and none ends, while the old version's did."""
         counted, ended = interval.new.signs or {}, interval.new.total
-        waiting = counted.get("waiting", 0)
+        is_stuck = given.stuck and not (self.new.calls or self.old.calls)
+        self.waiting = waiting = given.stuck if is_stuck else counted.get("waiting", 0)
         # A version that hangs may still answer its health checks.
         is_idle = ended <= _CHECKS_MAX * given.new_instances and (
             waiting or expected >= _ENDED_WEIGHT * ended
@@ -280,7 +284,7 @@ class Tally(Record):
         if not is_idle or counted.get("ejected"):
             self.silent_ms, self.missed = 0, 0
             return False
-        if "silent" in given.ignored or not self.old.calls:
+        if "silent" in given.ignored or not (self.old.calls or is_stuck):
             return False
         if overdue := max(waiting, expected - _ENDED_WEIGHT * ended):
             self.silent_ms += limits.ROLLOUT_INTERVAL_MS

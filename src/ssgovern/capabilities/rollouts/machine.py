@@ -319,7 +319,7 @@ def _has_struck(rollout: Rollout, seen: Seen) -> bool:
     if not cause:
         return False
     rollout.strikes += 1
-    rollout.tally = tally
+    rollout.tally, rollout.stuck = tally, tally.waiting if sign == "silent" else 0
     if rollout.strikes >= _STRIKES_MAX:
         _decide(rollout, "reverting", now_ms, cause)
     else:
@@ -376,6 +376,7 @@ def _circumstances(rollout: Rollout) -> Circumstances:
         new_instances=rollout.running_new or 1,
         old_instances=rollout.running_old or rollout.old_instances or 1,
         ignored=plan.ignore,
+        stuck=rollout.stuck,
         share=rollout.percent / ALL if is_drawn and rollout.state != "shifting" else 0.0,
         patience_ms=1000 * plan.grace_s if has_slow_callers else 0,
         was_side_by_side=bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1]),

@@ -151,6 +151,7 @@ class Rollout(Record):
     shifted_ms: int = Field(default=0, description="when the share last changed")
     step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
     needed: int = Field(default=0, description="fewer healthy new instances are a strike")
+    stuck: int = Field(default=0, description="the calls that waited at a strike for silence")
     needs_winner: bool = Field(default=True, description="keep the loser while it alone is healthy")
     baseline_from_ms: int = 0
     acknowledged_ms: int = Field(default=0, description="when all callers had left the loser")

@@ -39,6 +39,12 @@ def test_a_removed_instance_keeps_the_blame_for_its_last_failures() -> None:
     assert counted(tally, [V1], {2: 7, 5: 4}, "1::rq_success::10") == {("v1", 2): 7, ("v2", 5): 4}
 
 
+def test_attempts_have_the_classes_of_their_cluster() -> None:
+    """Envoy counts a 404 as a host's success, which once let a wrong context path be promoted."""
+    calls = counted(ProxyTally("gateway", ""), [V2], {3: 1, 4: 6}, "2::rq_success::7")
+    assert calls == {("v2", 3): 1, ("v2", 4): 6}
+
+
 def test_a_failed_grpc_call_is_a_failure_despite_its_status() -> None:
     instances = [replace(each, metadata={"protocol": "grpc"}) for each in (V1, V2)]
     calls = counted(ProxyTally("web", ""), instances, {2: 9}, "1::rq_success::5 2::rq_error::4")

@@ -284,6 +284,7 @@ def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped()
     run = Run(sticky="ip")
     run.wait(40, Calls())
     assert run.wait(50, showing(0, waiting=4), Calls()) == ("withdrawn", 0)
+    assert run.wait(300, Calls(), Calls()) == ("rolled-back", 0), "the callers are still stuck"
 
 
 def test_callers_without_rules_get_the_grace_period_to_find_the_new_version() -> None:

@@ -200,13 +200,19 @@ class ProxyTally:
         good, bad = self._attempts_at(name, routes, totals, instances, _Member(OTHER, version))
         cells = sum((each.cells for _, each in routes), Counter[int]())
         versions = {_GOOD: Counter[str](), _FAILED: Counter[str]()}
+        # Hosts do not tell 4xx from 2xx, so they share their cluster's classes.
+        answered = sum((each.classes for _, each in routes), Counter[int]())
+        del answered[_FAILED]
         for status, attempts in ((_FAILED, bad), (_GOOD, good)):
             for (instance, its), count in attempts.items():
                 versions[status][its] += count
                 # Failures may use more places, since they are what a reader looks for.
                 is_full = len(self.attempts) >= ATTEMPT_SERIES_MAX * (1 + (status == _FAILED))
-                at = (self._service, callee, OTHER if is_full else instance, its, status)
-                _add(self.attempts, at, count, cells)
+                at = self._service, callee, OTHER if is_full else instance, its
+                classes = {status: 1} if status == _FAILED or not +answered else +answered
+                for its_class, part in divided(count, classes).items():
+                    answered[its_class] -= part
+                    _add(self.attempts, (*at, its_class), part, cells)
         if any(each.metadata.get("protocol", "").lower() == "grpc" for each in instances):
             _find_grpc_failures([each for _, each in routes], bad.total())
         for series, each in routes:

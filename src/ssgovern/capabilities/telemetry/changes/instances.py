@@ -182,6 +182,20 @@ def without_repeats(changes: Sequence[SystemChange], scope: ChangeScope) -> list
     ]
 
 
+def without_undoing_rollouts(changes: Sequence[SystemChange]) -> list[SystemChange]:
+    """Offer no undo for the marks that follow a rollout's move, as they keep a bad version out."""
+    moves = [(e.group, e.service, e.time_ms) for e in changes if e.kind == "rollout"]
+
+    def is_mark(change: SystemChange) -> bool:
+        return change.kind == "operator" and any(
+            (group, service) == (change.group, change.service)
+            and 0 <= change.time_ms - time_ms < _SAME_ACTION_MS
+            for group, service, time_ms in moves
+        )
+
+    return [e.model_copy(update={"undo_command": ""}) if is_mark(e) else e for e in changes]
+
+
 def _deployment(
     source: str, key: ServiceKey, version: str, time_ms: int, command: str = ""
 ) -> SystemChange:

@@ -101,7 +101,7 @@ async def list_changes(
         asking = [tasks.create_task(_or_missing(each)) for each in sources]
     parts += [each.result() for each in asking]
     asked = [each for part in parts for each in part.changes if _is_asked(each, scope)]
-    asked = instances.without_repeats(asked, scope)
+    asked = instances.without_undoing_rollouts(instances.without_repeats(asked, scope))
     found = sorted(filter(rights.allow, asked), key=lambda each: -each.time_ms)
     return SystemChanges(
         changes=[_with_visible_readers(each, rights) for each in found[: query.limit]],
