@@ -58,7 +58,7 @@ GOOD = {
     "a scanner's 404s": Setting(scanner=True),
     "timers log errors": Setting(timers=True),
 }
-_WAYS = ("4xx", "dependencies", "error-logs", "ejected", "silent")
+_WAYS = ("4xx", "3xx", "dependencies", "error-logs", "ejected", "silent")
 BAD = {
     "fails every call": Setting(failing=1.0),
     **{f"always {each}": Setting(sign=each) for each in _WAYS},
