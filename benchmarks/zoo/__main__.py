@@ -35,6 +35,8 @@ _QUICKLY = {"step_s": 30, "watch_s": 30, "ready_s": 120, "grace_s": 2}
 _LONGEST_S = 900
 _AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
 _BUILT = ROOT / ".bench/zoo"
+_SAMPLERS = {"spring": "parentbased_always_on", "traced": "always_on"}
+"""The fronts with Spring. The first has OpenTelemetry's default."""
 _BREAKER = "{failure: {slower-than: 1s}, open-when: {in-a-row: 3}}"
 _Start = Callable[[], subprocess.Popen[bytes]]
 
@@ -185,7 +187,9 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
     return ending
 
 
-async def _spring(place: Place, releases: Sequence[Release], users: Users) -> list[Ending]:
+async def _spring(
+    place: Place, releases: Sequence[Release], users: Users, sampler: str
+) -> list[Ending]:
     """Roll out one release after another, since each takes a JVM."""
 
     def start(version: str, *arguments: str) -> subprocess.Popen[bytes]:
@@ -199,6 +203,7 @@ async def _spring(place: Place, releases: Sequence[Release], users: Users) -> li
             f"spring.{version}",
             *(*COMMAND, *run, "--", *java, agent, "-cp", path, "zoo.Notices", *settings),
             OTEL_RESOURCE_ATTRIBUTES=f"service.name=spring,service.version={version}",
+            OTEL_TRACES_SAMPLER=sampler,
         )
 
     start("v1")
@@ -210,7 +215,11 @@ async def _spring(place: Place, releases: Sequence[Release], users: Users) -> li
         for each in releases:
             new = partial(start, each.name, *each.arguments)
             plan = {} if each.name == "sql-200" else _QUICKLY | {"ready_s": 600}
-            endings.append(await _roll_out(place, "spring", each, users, new, to=each.name, **plan))
+            # Exceptions in a cold JVM are slow too, which would hide whether the SQL is noticed.
+            ignored = {"ignore": ["slow"] * (each.name == "sql-quiet")}
+            endings.append(
+                await _roll_out(place, "spring", each, users, new, to=each.name, **plan, **ignored)
+            )
             print(endings[-1], flush=True)
         calling.cancel()
     return endings
@@ -225,10 +234,8 @@ def _build_spring() -> None:
 
 async def _front(front: str, only: str, folder: Path) -> list[Ending]:
     """Run the releases behind the SDK, behind the gateway, or as Spring behind the gateway."""
-    releases = [
-        e for e in (SPRING_RELEASES if front == "spring" else RELEASES) if re.search(only, e.name)
-    ]
-    services = ["spring"] if front == "spring" else [each.name for each in releases]
+    releases = [e for e in SPRING_RELEASES.get(front, RELEASES) if re.search(only, e.name)]
+    services = ["spring"] if front in _SAMPLERS else [each.name for each in releases]
     unlimited = aiohttp.ClientTimeout()
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=0), timeout=unlimited
@@ -252,8 +259,9 @@ async def _front(front: str, only: str, folder: Path) -> list[Ending]:
             place.start("gateway", *COMMAND, "gateway", "--port", port, "--concurrency", 1)
             await until(lambda: _holds("serves" in (folder / "gateway.log").read_text()))
             url = f"http://127.0.0.1:{port}/"
-            if front == "spring":
-                return await _spring(place, releases, Users(http, f"{url}spring", ""))
+            if front in _SAMPLERS:
+                users = Users(http, f"{url}spring", "")
+                return await _spring(place, releases, users, _SAMPLERS[front])
             return await _side_by_side(place, releases, http, url)
         finally:
             place.close()
@@ -268,13 +276,13 @@ def _side_by_side(
 
 
 def main() -> int:
-    fronts = ["sdk", "gateway", "spring"]
+    fronts = ["sdk", "gateway", *_SAMPLERS]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--fronts", nargs="+", choices=fronts, default=fronts)
     parser.add_argument("--only", default="", help="the releases whose names match this")
     arguments = parser.parse_args()
     logging.getLogger("ssgovern").setLevel(logging.ERROR)
-    if "spring" in arguments.fronts:
+    if _SAMPLERS.keys() & arguments.fronts:
         _build_spring()
     is_expected = True
     for front in arguments.fronts:

@@ -40,15 +40,23 @@ RELEASES = (
     Release("outage", "The database of both versions is down for 30 s", "good"),
     Release("long-polls", "Some users are impatient, and some end long polls", "good"),
 )
-SPRING_RELEASES = (
-    Release("sql-200", "Turns SQL errors into status 200, and logs them", "caught", ("--table=x",)),
-    Release("context", "Has another context path", "caught", ("--server.servlet.context-path=/x",)),
-    Release("sleeps", "Hangs", "caught", ("--pause=3600000",)),
-    Release(
-        "sql-quiet",
-        "Turns SQL errors into status 200, and logs nothing",
-        "caught",
-        ("--table=x", "--logs=false"),
+SPRING_RELEASES = {
+    "spring": (
+        Release(
+            "sql-200", "Turns SQL errors into status 200, and logs them", "caught", ("--table=x",)
+        ),
+        Release(
+            "context", "Has another context path", "caught", ("--server.servlet.context-path=/x",)
+        ),
+        Release("sleeps", "Hangs", "caught", ("--pause=3600000",)),
+        Release("same", "Is unchanged", "good"),
     ),
-    Release("same", "Is unchanged", "good"),
-)
+    "traced": (
+        Release(
+            "sql-quiet",
+            "Turns SQL errors into status 200, and logs nothing",
+            "caught",
+            ("--table=x", "--logs=false"),
+        ),
+    ),
+}

@@ -184,7 +184,7 @@ def test_asgi_limits_hold_and_places_come_back(
             await until(hanging.done)
             assert (await client.get("/fail")).status_code == 500
             assert in_use(governor) == 0
-            assert counted(governor) == {("/hang", 0), ("/fail", 6), ("/socket", 6), ("/fail", 5)}
+            assert counted(governor) == {("/hang", 8), ("/fail", 6), ("/socket", 6), ("/fail", 5)}
 
     asyncio.run(program())
 

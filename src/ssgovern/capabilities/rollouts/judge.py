@@ -159,6 +159,7 @@ class Tally(Record):
     baseline_intervals: int = Field(default=0, description="from its first call on")
     baseline_has_gaps: bool = Field(default=False, description="whether one of them had no call")
     baseline_has_signs: bool = Field(default=False, description="whether all of them had signs")
+    is_ejection_shared: bool = Field(default=False, description="whether an outage caused it")
     silent_ms: int = Field(default=0, description="for how long the new version has ended no call")
     waiting: int = Field(default=0, description="the calls that callers last reported as waiting")
     missed: float = Field(default=0, description="the calls that it should have ended by then")
@@ -196,7 +197,9 @@ class Tally(Record):
             self._add_to_baseline(interval, given)
             return None
         new, old = self._add_to_sums(interval, given)
-        unknown = () if self._has_signs(interval) else signs.COUNTED
+        unknown: tuple[SignName, ...] = () if self._has_signs(interval) else signs.COUNTED
+        if self._is_ejected_for_both(interval):
+            unknown = (*unknown, "ejected")
         expected = self._expected(interval, given.share)
         for sign, test in signs.TESTS.items():
             if sign in given.ignored or sign in unknown:
@@ -240,6 +243,13 @@ class Tally(Record):
     def _has_signs(self, interval: Interval) -> bool:
         is_comparable = self.baseline_has_signs or not self.baseline_until_ms
         return is_comparable and interval.new.signs is not None
+
+    def _is_ejected_for_both(self, interval: Interval) -> bool:
+        """Whether an ejection began in an outage, in which callers may eject only some of all."""
+        is_outage = interval.old.failed > _DOUBTFUL_SHARE * interval.old.total
+        is_ejected = bool((interval.new.signs or {}).get("ejected"))
+        self.is_ejection_shared = is_ejected and (is_outage or self.is_ejection_shared)
+        return self.is_ejection_shared
 
     # --- judging ---------------------------------------------------------------------------
 

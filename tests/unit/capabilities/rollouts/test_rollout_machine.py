@@ -226,6 +226,15 @@ def test_events_that_grow_with_the_instances_blame_no_small_share() -> None:
     assert run.causes() == []
 
 
+def test_an_ejection_that_a_shared_outage_caused_is_no_sign() -> None:
+    """Callers eject at most half of the instances, and probe them only after the outage."""
+    run = Run()
+    run.wait(40)
+    run.wait(60, showing(0, ejected=1), FAILING)
+    run.wait(60, showing(0, ejected=1))
+    assert run.causes() == []
+
+
 def test_better_caching_is_no_redirect() -> None:
     assert Run().wait(1_500, showing(_3xx=400)) == ("done", 100)
 
