@@ -285,6 +285,8 @@ class Tally(Record):
     def _is_silent(self, interval: Interval, given: Circumstances, expected: float) -> bool:
         """Whether calls are sent to the new version and none ends, while the old version's did."""
         counted, ended = interval.new.signs or {}, interval.new.total
+        # A scanner that has left takes its calls with it.
+        expected *= self.old.served / (self.old.calls or 1)
         is_stuck = given.stuck and not (self.new.calls or self.old.calls)
         self.waiting = waiting = given.stuck if is_stuck else counted.get("waiting", 0)
         # A version that hangs may still answer its health checks.

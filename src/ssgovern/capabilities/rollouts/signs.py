@@ -111,7 +111,8 @@ def _erring(seen: Comparison) -> Evidence | None:
     """Test error lines or failed dependencies, which calls cause, and so do timers."""
     new, old = seen.new, seen.old
     if not (new.calls and old.calls):
-        return None
+        # Errors without any call are a timer's.
+        return [_FADING] * len(GUESSES) if new.bad and not new.calls else None
     is_by_calls = new.bad >= max(_EVERY_CALL_MIN, _EVERY_CALL * new.calls) and _differs(new, old)
     odds = _TOLERATED * new.calls / old.calls if is_by_calls else fair_odds(new, old)
     return _of_bursts(seen, _likelihoods(seen, odds), _ERRORS_FLOOR)
