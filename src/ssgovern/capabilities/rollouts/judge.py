@@ -160,14 +160,19 @@ class Tally(Record):
     baseline_has_gaps: bool = Field(default=False, description="whether one of them had no call")
     baseline_has_signs: bool = Field(default=False, description="whether all of them had signs")
     is_ejection_shared: bool = Field(default=False, description="whether an outage caused it")
+    calm_calls: int = Field(default=0, description="the new calls since a score last rose")
     silent_ms: int = Field(default=0, description="for how long the new version has ended no call")
     waiting: int = Field(default=0, description="the calls that callers last reported as waiting")
     missed: float = Field(default=0, description="the calls that it should have ended by then")
 
-    @property
-    def is_calm(self) -> bool:
-        """Whether there is little evidence against the new version."""
-        return all(signs.mean(self._scores(each)) < _CALM for each in signs.TESTS)
+    def is_calm(self, enough: int) -> bool:
+        """Whether there is little evidence against the new version, or none in `enough` calls.
+
+        A score does not fall while neither version has a bad event.
+        """
+        return self.calm_calls >= enough or all(
+            signs.mean(self._scores(each)) < _CALM for each in signs.TESTS
+        )
 
     def looks_worse(self, given: Circumstances, enough: int) -> bool:
         """Whether fewer than `enough` calls speak against the new version, but prove nothing."""
@@ -197,6 +202,7 @@ class Tally(Record):
             self._add_to_baseline(interval, given)
             return None
         new, old = self._add_to_sums(interval, given)
+        self.calm_calls += new.calls
         unknown: tuple[SignName, ...] = () if self._has_signs(interval) else signs.COUNTED
         if self._is_ejected_for_both(interval):
             unknown = (*unknown, "ejected")
@@ -272,6 +278,8 @@ class Tally(Record):
         if evidence is None:
             return False
         scores = [max(s, 1.0) * e for s, e in zip(self._scores(sign), evidence, strict=True)]
+        if max(evidence) > 1:
+            self.calm_calls = 0
         if sign == "failing":
             self.failing = scores
         elif sign == "slow":

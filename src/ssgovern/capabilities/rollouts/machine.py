@@ -268,7 +268,7 @@ def _lacks(rollout: Rollout) -> Wait:
     if calls < (1 if is_quiet else plan.calls) or not is_compared:
         return "calls"
     is_suspect = tally.looks_worse(_circumstances(rollout), rollout.step_from_calls + plan.calls)
-    return "doubt" if is_suspect or not tally.is_calm else ""
+    return "doubt" if is_suspect or not tally.is_calm(plan.calls) else ""
 
 
 def _prepare(

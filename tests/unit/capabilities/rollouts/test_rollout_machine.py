@@ -235,6 +235,15 @@ def test_an_ejection_that_a_shared_outage_caused_is_no_sign() -> None:
     assert run.causes() == []
 
 
+def test_a_doubt_ends_with_enough_good_calls() -> None:
+    """With no failure in either version, one hiccup once held a step for ever."""
+    run = Run()
+    run.wait(40)
+    run.wait(10, WELL._replace(failed=20))
+    assert run.wait(1_500) == ("done", 100)
+    assert run.causes() == []
+
+
 def test_better_caching_is_no_redirect() -> None:
     assert Run().wait(1_500, showing(_3xx=400)) == ("done", 100)
 
