@@ -23,7 +23,7 @@ Format 2 adds the field `Record.apply_version` to shard entries, and stops nodes
 with the legacy handshake (see `ClusterSettings.accepts_older`). Format 3 adds health checks. Format
 4 adds the purging of configuration versions, and signs log-in tickets with a key that backups lack.
 Format 5 adds marks, which end soon after their instance, and updates of large instances.
-Format 6 adds version 1 of the entries of transactions (`Entry.version`).
+Format 6 adds version 1 of the entries of transactions (`Entry.version`), and the signs of rollouts.
 """
 
 

@@ -162,6 +162,9 @@ PARTS: dict[str, Message] = {
         item=KEY,
         version=pb.ConfigVersion(keep=pb.ConfigKeep(type=True, description=True, labels=True)),
     ),
+    "config-publish-request-forwarded": pb.PublishConfigRequest(
+        item=KEY, version=pb.ConfigVersion(credential="user:ann")
+    ),
     "config-publish-request-approved": pb.PublishConfigRequest(item=KEY, approved=True),
     "record-config-purged": pb.ConfigEntry(purged=pb.ConfigPurged(item=KEY, before=299)),
     "config-purge-response": pb.PurgeConfigResponse(versions=98, oldest=299),
