@@ -6,10 +6,12 @@
   <description>Discovery, lanes, routes and lossless restarts for Spring Cloud</description>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <!-- One jar serves Boot 2.7 on Java 8, and Boot 3 and 4. -->
+    <maven.compiler.release>8</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2020-02-02T00:00:00Z</project.build.outputTimestamp>
     <boot.version>3.5.16</boot.version>
+    <cloud.version>2025.0.0</cloud.version>
   </properties>
 
   <dependencyManagement>
@@ -24,7 +26,7 @@
       <dependency>
         <groupId>org.springframework.cloud</groupId>
         <artifactId>spring-cloud-dependencies</artifactId>
-        <version>2025.0.0</version>
+        <version>${cloud.version}</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -46,6 +48,12 @@
     <dependency>
       <groupId>jakarta.servlet</groupId>
       <artifactId>jakarta.servlet-api</artifactId>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>javax.servlet</groupId>
+      <artifactId>javax.servlet-api</artifactId>
+      <version>4.0.1</version>
       <scope>provided</scope>
     </dependency>
     <dependency>
@@ -86,7 +94,7 @@
           <parameters>true</parameters>
           <failOnWarning>true</failOnWarning>
           <compilerArgs>
-            <arg>-Xlint:all,-processing,-path</arg>
+            <arg>-Xlint:all,-processing,-path,-options,-classfile</arg>
           </compilerArgs>
           <annotationProcessorPaths>
             <!-- Lets an IDE complete the properties. -->

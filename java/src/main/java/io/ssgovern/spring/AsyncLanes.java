@@ -1,6 +1,5 @@
 package io.ssgovern.spring;
 
-import java.util.concurrent.ScheduledFuture;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.aop.Advisor;
@@ -19,17 +18,14 @@ import org.springframework.scheduling.annotation.AsyncAnnotationAdvisor;
 final class AsyncLanes implements BeanPostProcessor {
   private static final String KEY = CallContext.class.getName();
 
-  /** Boot also decorates its scheduler, whose jobs outlive the request that set them up. */
-  static Runnable decorate(Runnable task) {
-    return task instanceof ScheduledFuture<?> ? task : Lanes.carry(task);
-  }
-
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof Advised proxy && !proxy.isFrozen()) {
+    if (bean instanceof Advised && !((Advised) bean).isFrozen()) {
+      Advised proxy = (Advised) bean;
       Advisor[] advisors = proxy.getAdvisors();
       for (int index = advisors.length - 1; index >= 0; index--) {
-        if (advisors[index] instanceof AsyncAnnotationAdvisor async) {
+        if (advisors[index] instanceof AsyncAnnotationAdvisor) {
+          AsyncAnnotationAdvisor async = (AsyncAnnotationAdvisor) advisors[index];
           proxy.addAdvisor(index + 1, beside(async, AsyncLanes::arrive));
           proxy.addAdvisor(index, beside(async, AsyncLanes::leave));
         }

@@ -1,15 +1,18 @@
 package io.ssgovern.spring;
 
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
-import java.util.Locale;
+import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.DoubleSupplier;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.cloud.client.ServiceInstance;
+import org.springframework.cloud.client.loadbalancer.DefaultRequest;
 import org.springframework.cloud.client.loadbalancer.DefaultResponse;
 import org.springframework.cloud.client.loadbalancer.EmptyResponse;
 import org.springframework.cloud.client.loadbalancer.Request;
@@ -19,6 +22,7 @@ import org.springframework.cloud.client.loadbalancer.Response;
 import org.springframework.cloud.client.loadbalancer.RetryableRequestContext;
 import org.springframework.cloud.loadbalancer.core.ReactorLoadBalancer;
 import org.springframework.cloud.loadbalancer.core.ReactorServiceInstanceLoadBalancer;
+import org.springframework.cloud.loadbalancer.core.ServiceInstanceListSupplier;
 import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
@@ -38,13 +42,46 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
   private final Target.Caller caller;
   private final Follower.Followed followed;
   private final SwitchAnswers answers;
+  private final Ejections ejections;
+  private final ObjectProvider<ServiceInstanceListSupplier> springs;
+  private volatile View view;
   private volatile long warnedMs;
 
-  Balancer(String service, Follower follower, SwitchAnswers answers) {
+  /** A target as this process sees it, with the inputs that it was built from. */
+  private static final class View {
+    final Target followed;
+    final List<ServiceInstance> others;
+    final Set<String> ejected;
+    final Target target;
+
+    View(Target followed, List<ServiceInstance> others, Set<String> ejected) {
+      this.followed = followed;
+      this.others = others;
+      this.ejected = ejected;
+      List<Target.Instance> all = new ArrayList<>(followed.instances);
+      // Spring's supplier also asks this starter, and caches the answer for too long.
+      others.stream()
+          .filter(each -> !(each instanceof Endpoint))
+          .forEach(each -> all.add(Endpoint.instanceOf(each)));
+      all.replaceAll(
+          each ->
+              ejected.contains(Endpoint.address(each.host, each.port)) ? each.unhealthy() : each);
+      target = followed.with(all, System.currentTimeMillis());
+    }
+  }
+
+  Balancer(
+      String service,
+      Follower follower,
+      SwitchAnswers answers,
+      Ejections ejections,
+      ObjectProvider<ServiceInstanceListSupplier> springs) {
     this.service = service;
     this.caller = follower.caller;
     this.followed = follower.follow(service);
     this.answers = answers;
+    this.ejections = ejections;
+    this.springs = springs;
   }
 
   /**
@@ -53,7 +90,8 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
   static Mono<Void> ready(Follower.Followed followed) {
     return followed.ready.isDone()
         ? Mono.empty()
-        : Mono.fromFuture(followed.ready, true).publishOn(Schedulers.boundedElastic());
+        : Mono.<Void>create(sink -> followed.ready.thenRun(sink::success))
+            .publishOn(Schedulers.boundedElastic());
   }
 
   @Override
@@ -62,37 +100,73 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
     Object call = request == null ? null : request.getContext();
     CallContext ofThread = Lanes.context();
     Mono<Response<ServiceInstance>> choice =
-        Mono.deferContextual(view -> Mono.just(choose(call, Lanes.context(view, ofThread))));
+        Mono.deferContextual(
+            reactor ->
+                target(request)
+                    .map(target -> choose(target, call, Lanes.context(reactor, ofThread))));
     return followed.ready.isDone() ? choice : ready(followed).then(choice);
   }
 
-  private Response<ServiceInstance> choose(Object call, CallContext context) {
+  private Response<ServiceInstance> choose(Target target, Object call, CallContext context) {
     RequestData request =
-        call instanceof RequestDataContext known ? known.getClientRequest() : null;
+        call instanceof RequestDataContext ? ((RequestDataContext) call).getClientRequest() : null;
     Facts.Message message = request == null ? Facts.Message.NONE : messageOf(request);
-    Target.Decision decision = followed.now().decide(caller, context, message, RANDOM);
-    if (decision.refusal() != null) {
-      return refuse(decision.refusal());
+    Target.Decision decision = target.decide(caller, context, message, RANDOM);
+    if (decision.refusal != null) {
+      return refuse(decision.refusal);
     }
-    List<Target.Instance> allowed = decision.instances();
-    if (call instanceof RetryableRequestContext retry && allowed.size() > 1) {
-      ServiceInstance failed = retry.getPreviousServiceInstance();
+    List<Target.Instance> allowed = decision.instances;
+    if (call instanceof RetryableRequestContext && allowed.size() > 1) {
+      ServiceInstance failed = ((RetryableRequestContext) call).getPreviousServiceInstance();
       if (failed != null) {
-        allowed = Target.only(allowed, each -> !each.id().equals(failed.getInstanceId()));
+        allowed = Target.only(allowed, each -> !each.id.equals(failed.getInstanceId()));
       }
     }
-    Target.Instance chosen = Rules.byWeight(allowed, Target.Instance::weight, RANDOM.getAsDouble());
-    return new DefaultResponse(new Endpoint(service, chosen, decision.headers()));
+    Target.Instance chosen = Rules.byWeight(allowed, each -> each.weight, RANDOM.getAsDouble());
+    return new DefaultResponse(new Endpoint(service, chosen, decision.headers));
+  }
+
+  /**
+   * For a service without registered instances, asks Spring's other sources, such as its static
+   * list.
+   */
+  private Mono<Target> target(Request<?> request) {
+    Target now = followed.now();
+    ServiceInstanceListSupplier supplier = now.instances.isEmpty() ? springs.getIfUnique() : null;
+    if (supplier == null) {
+      return Mono.just(adjusted(now, Collections.emptyList()));
+    }
+    return supplier
+        .get(request == null ? new DefaultRequest<>() : request)
+        .next()
+        .map(others -> adjusted(now, others))
+        .defaultIfEmpty(now);
+  }
+
+  private Target adjusted(Target now, List<ServiceInstance> others) {
+    Set<String> ejected = ejections.addresses();
+    if (others.isEmpty() && ejected.isEmpty()) {
+      return now;
+    }
+    View last = view;
+    if (last == null
+        || last.followed != now
+        || last.ejected != ejected
+        || !last.others.equals(others)) {
+      last = new View(now, others, ejected);
+      view = last;
+    }
+    return last.target;
   }
 
   private Response<ServiceInstance> refuse(Target.Refusal refusal) {
-    if (refusal.answer() != null) {
-      return new DefaultResponse(answers.endpointOf(service, refusal.answer()));
+    if (refusal.answer != null) {
+      return new DefaultResponse(answers.endpointOf(service, refusal.answer));
     }
     long nowMs = System.currentTimeMillis();
     if (nowMs - warnedMs > WARNING_PAUSE_MS) {
       warnedMs = nowMs;
-      LOG.warn(reason(service, followed.now(), refusal.rule()));
+      LOG.warn(reason(service, followed.now(), refusal.rule));
     }
     return new EmptyResponse();
   }
@@ -103,15 +177,13 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
     } else if (!rule.isEmpty()) {
       return rule + " says `otherwise: fail`, and finds no instance of " + service;
     }
-    String lower = service.toLowerCase(Locale.ROOT);
-    String hint = lower.equals(service) ? "" : ". Names are case-sensitive: is it " + lower + "?";
-    return "no instance of " + service + " takes traffic; see `ss-govern services`" + hint;
+    return "no instance of " + service + " takes traffic; see `ss-govern services`";
   }
 
   private static Facts.Message messageOf(RequestData request) {
     String path = request.getUrl().getPath();
     return new Facts.Message(
-        request.getHttpMethod().name(),
+        request.getHttpMethod() == null ? "" : request.getHttpMethod().name(),
         Facts.present(path) == null ? "/" : path,
         request.getUrl().getRawQuery(),
         "",
@@ -121,7 +193,9 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
   /** Of the methods that return all values, only forEach is the same in Spring 6 and 7. */
   static List<String> valuesOf(HttpHeaders headers, String name) {
     List<String> found = new ArrayList<>();
-    headers.forEach((key, values) -> found.addAll(key.equalsIgnoreCase(name) ? values : List.of()));
+    headers.forEach(
+        (key, values) ->
+            found.addAll(key.equalsIgnoreCase(name) ? values : Collections.emptyList()));
     return found;
   }
 
@@ -131,8 +205,18 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
     @Bean
     @Primary
     ReactorServiceInstanceLoadBalancer ssGovernBalancer(
-        Environment environment, Follower follower, SwitchAnswers answers) {
-      return new Balancer(LoadBalancerClientFactory.getName(environment), follower, answers);
+        Environment environment,
+        Follower follower,
+        SwitchAnswers answers,
+        Ejections ejections,
+        ObjectProvider<ServiceInstanceListSupplier> springs) {
+      String service = LoadBalancerClientFactory.getName(environment);
+      return new Balancer(service, follower, answers, ejections, springs);
+    }
+
+    @Bean
+    Ejections ssGovernEjections() {
+      return new Ejections();
     }
 
     @Bean

@@ -11,14 +11,24 @@ import java.util.regex.Pattern;
  * What a request passes on to the calls that it causes. Mirrors the SDK's {@code sdk/context.py}.
  *
  * <p>Headers are claims of another process: a bad one is ignored, and never fails a request.
- *
- * @param baggage the members of the request's {@code baggage} header, except for the lane
- * @param isServed whether a request is being served, which has had its chance to enter a lane
  */
-record CallContext(String lane, String baggage, boolean isServed) {
+final class CallContext {
+  final String lane;
+
+  /** The members of the request's {@code baggage} header, except for the lane. */
+  final String baggage;
+
+  /** Whether a request is being served, which has had its chance to enter a lane. */
+  final boolean isServed;
+
+  CallContext(String lane, String baggage, boolean isServed) {
+    this.lane = lane;
+    this.baggage = baggage;
+    this.isServed = isServed;
+  }
+
   static final CallContext NONE = new CallContext("", "", false);
-  static final Predicate<String> IS_LANE =
-      Pattern.compile("[A-Za-z0-9._-]{1,64}").asMatchPredicate();
+  static final Predicate<String> IS_LANE = Matching.whole(Pattern.compile("[A-Za-z0-9._-]{1,64}"));
 
   private static final String LANE_MEMBER = "ssg.lane";
   private static final int BAGGAGE_CHARS_MAX = 8192;
@@ -55,8 +65,8 @@ record CallContext(String lane, String baggage, boolean isServed) {
     if (Facts.present(own) != null) {
       Map<String, String> byKey = new LinkedHashMap<>();
       for (String member : (ofBaggage(own).baggage + "," + baggage).split(",")) {
-        if (!member.isBlank()) {
-          byKey.putIfAbsent(member.split("=", 2)[0].strip(), member.strip());
+        if (!member.trim().isEmpty()) {
+          byKey.putIfAbsent(member.split("=", 2)[0].trim(), member.trim());
         }
       }
       members = String.join(",", byKey.values());
@@ -79,11 +89,11 @@ record CallContext(String lane, String baggage, boolean isServed) {
     List<String> others = new ArrayList<>();
     for (String member : members.split(",")) {
       String[] parts = member.split("=", 2);
-      if (LANE_MEMBER.equals(parts[0].strip())) {
-        String value = parts.length == 1 ? "" : parts[1].split(";", 2)[0].strip();
+      if (LANE_MEMBER.equals(parts[0].trim())) {
+        String value = parts.length == 1 ? "" : parts[1].split(";", 2)[0].trim();
         lane = lane.isEmpty() && IS_LANE.test(value) ? value : lane;
-      } else if (!member.isBlank()) {
-        others.add(member.strip());
+      } else if (!member.trim().isEmpty()) {
+        others.add(member.trim());
       }
     }
     return new CallContext(lane, String.join(",", others), true);
@@ -92,6 +102,6 @@ record CallContext(String lane, String baggage, boolean isServed) {
   /** Returns a header if every HTTP library can forward it; else "". */
   private static String passable(String header, int charsMax) {
     String text = header == null || header.length() > charsMax ? "" : header.replace('\t', ' ');
-    return text.chars().allMatch(each -> each >= ' ' && each <= '~') ? text.strip() : "";
+    return text.chars().allMatch(each -> each >= ' ' && each <= '~') ? text.trim() : "";
   }
 }

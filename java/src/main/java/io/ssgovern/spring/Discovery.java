@@ -1,12 +1,8 @@
 package io.ssgovern.spring;
 
-import java.io.IOException;
-import java.time.Duration;
-import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
-import java.util.Map;
-import org.apache.commons.logging.Log;
-import org.apache.commons.logging.LogFactory;
+import java.util.stream.Collectors;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.discovery.ReactiveDiscoveryClient;
@@ -16,16 +12,9 @@ import reactor.core.scheduler.Schedulers;
 
 /** Spring's view of the registry: the services of one group, and their available instances. */
 final class Discovery implements DiscoveryClient {
-  private static final Log LOG = LogFactory.getLog(Discovery.class);
-
-  private final Nodes nodes;
-  private final String group;
   private final Follower follower;
-  private volatile List<String> names = List.of();
 
-  Discovery(Nodes nodes, String group, Follower follower) {
-    this.nodes = nodes;
-    this.group = group;
+  Discovery(Follower follower) {
     this.follower = follower;
   }
 
@@ -44,38 +33,26 @@ final class Discovery implements DiscoveryClient {
   public List<ServiceInstance> getInstances(String service) {
     Follower.Followed followed = follower.follow(service);
     followed.ready.join();
-    return Target.only(followed.now().instances, Target.Instance::healthy).stream()
-        .<ServiceInstance>map(each -> new Endpoint(service, each, Map.of()))
-        .toList();
+    return followed.now().instances.stream()
+        .filter(each -> each.healthy)
+        .map(each -> new Endpoint(service, each, Collections.emptyMap()))
+        .collect(Collectors.toList());
   }
 
   /** Returns the last names while no node answers, so that the application stays healthy. */
   @Override
   public List<String> getServices() {
-    if (follower.isCutOff) {
-      // Actuator's health check asks this, and must not wait for each node to time out.
-      return names;
-    }
-    try {
-      List<String> found = new ArrayList<>();
-      String token = "";
-      do {
-        String query = "group=" + Facts.quote(group, "") + "&page_token=" + Facts.quote(token, "");
-        Json page = nodes.send("GET", "services?" + query, null, null, Duration.ZERO);
-        found.addAll(page.get("services").list(each -> each.text("service")));
-        token = page.text("next_page_token");
-      } while (!token.isEmpty());
-      names = List.copyOf(found);
-    } catch (IOException e) {
-      LOG.warn("cannot list the services, and keeping their last names: " + e.getMessage());
-    } catch (InterruptedException e) {
-      Thread.currentThread().interrupt();
-    }
-    return names;
+    return follower.names();
   }
 
   /** The same for WebFlux and Spring Cloud Gateway. */
-  record Reactive(Discovery blocking) implements ReactiveDiscoveryClient {
+  static final class Reactive implements ReactiveDiscoveryClient {
+    private final Discovery blocking;
+
+    Reactive(Discovery blocking) {
+      this.blocking = blocking;
+    }
+
     @Override
     public String description() {
       return blocking.description();

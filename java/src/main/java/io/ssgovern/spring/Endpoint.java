@@ -1,5 +1,7 @@
 package io.ssgovern.spring;
 
+import java.util.Collections;
+import java.util.HashMap;
 import java.util.Map;
 import org.springframework.cloud.client.DefaultServiceInstance;
 import org.springframework.cloud.client.ServiceInstance;
@@ -10,12 +12,12 @@ final class Endpoint extends DefaultServiceInstance {
 
   Endpoint(String service, Target.Instance instance, Map<String, String> headers) {
     super(
-        instance.id(),
+        instance.id,
         service,
-        bracketed(instance.host()),
-        instance.port(),
-        "true".equals(instance.labels().get("secure")),
-        instance.labels());
+        bracketed(instance.host),
+        instance.port,
+        "true".equals(instance.labels.get("secure")),
+        instance.labels);
     this.headers = headers;
   }
 
@@ -25,8 +27,26 @@ final class Endpoint extends DefaultServiceInstance {
     return headers.containsKey(SwitchAnswers.HEADER) ? "http" : null;
   }
 
+  /** Converts an instance of another source, such as Spring's static list. */
+  static Target.Instance instanceOf(ServiceInstance other) {
+    Map<String, String> labels = new HashMap<>();
+    if (other.getMetadata() != null) {
+      labels.putAll(other.getMetadata());
+    }
+    boolean isSecure = other.isSecure() || "https".equals(other.getScheme());
+    labels.put("secure", String.valueOf(isSecure));
+    int port = other.getPort() > 0 ? other.getPort() : isSecure ? 443 : 80;
+    String zone = labels.getOrDefault("zone", "");
+    return new Target.Instance(
+        address(other.getHost(), port), other.getHost(), port, 1, true, zone, labels);
+  }
+
   static Map<String, String> headersOf(ServiceInstance instance) {
-    return instance instanceof Endpoint chosen ? chosen.headers : Map.of();
+    return instance instanceof Endpoint ? ((Endpoint) instance).headers : Collections.emptyMap();
+  }
+
+  static String address(String host, int port) {
+    return bracketed(host) + ":" + port;
   }
 
   static String bracketed(String host) {

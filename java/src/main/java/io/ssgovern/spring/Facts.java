@@ -2,18 +2,47 @@ package io.ssgovern.spring;
 
 import java.io.ByteArrayOutputStream;
 import java.nio.charset.StandardCharsets;
-import java.util.HexFormat;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
 
 /** A request as rules see it. Mirrors the SDK's {@code hooks/facts.py}. */
-record Facts(Message message, String caller, Map<String, String> labels, String lane) {
+final class Facts {
+  final Message message;
+  final String caller;
+  final Map<String, String> labels;
+  final String lane;
+
+  Facts(Message message, String caller, Map<String, String> labels, String lane) {
+    this.message = message;
+    this.caller = caller;
+    this.labels = labels;
+    this.lane = lane;
+  }
 
   /** The parts that an HTTP library supplies. The path is decoded, and the query is not. */
-  record Message(
-      String method, String path, String query, String ip, Function<String, List<String>> headers) {
-    static final Message NONE = new Message("", "", null, "", name -> List.of());
+  static final class Message {
+    final String method;
+    final String path;
+    final String query;
+    final String ip;
+    final Function<String, List<String>> headers;
+
+    Message(
+        String method,
+        String path,
+        String query,
+        String ip,
+        Function<String, List<String>> headers) {
+      this.method = method;
+      this.path = path;
+      this.query = query;
+      this.ip = ip;
+      this.headers = headers;
+    }
+
+    static final Message NONE = new Message("", "", null, "", name -> Collections.emptyList());
 
     /** Returns all values of a header as one, or null. */
     String header(String name) {
@@ -37,8 +66,8 @@ record Facts(Message message, String caller, Map<String, String> labels, String 
       String header = header("cookie");
       for (String pair : header == null ? new String[0] : header.split(";")) {
         String[] parts = pair.split("=", 2);
-        if (parts[0].strip().equals(name)) {
-          String value = parts.length == 1 ? "" : parts[1].strip();
+        if (parts[0].trim().equals(name)) {
+          String value = parts.length == 1 ? "" : parts[1].trim();
           value = value.startsWith("\"") ? value.substring(1) : value;
           return value.endsWith("\"") ? value.substring(0, value.length() - 1) : value;
         }
@@ -50,19 +79,31 @@ record Facts(Message message, String caller, Map<String, String> labels, String 
   /** Returns the reader of a key such as {@code header:x-user}; null stands for no value. */
   static Function<Facts, String> reader(String key) {
     String name = key.substring(key.indexOf(':') + 1);
-    return switch (key.split(":")[0]) {
-      case "header" -> facts -> facts.message.header(name);
-      case "query" -> facts -> facts.message.parameter(name);
-      case "cookie" -> facts -> facts.message.cookie(name);
-      case "label" -> facts -> facts.labels.get(name);
-      case "method" -> facts -> present(facts.message.method);
-      case "path" -> facts -> present(facts.message.path);
-      case "ip" -> facts -> present(facts.message.ip);
-      case "caller" -> facts -> present(facts.caller);
-      case "lane" -> facts -> present(facts.lane);
-      case "rpc", "" -> facts -> null;
-      default -> throw new IllegalArgumentException("the key " + key + " needs a newer starter");
-    };
+    switch (key.split(":")[0]) {
+      case "header":
+        return facts -> facts.message.header(name);
+      case "query":
+        return facts -> facts.message.parameter(name);
+      case "cookie":
+        return facts -> facts.message.cookie(name);
+      case "label":
+        return facts -> facts.labels.get(name);
+      case "method":
+        return facts -> present(facts.message.method);
+      case "path":
+        return facts -> present(facts.message.path);
+      case "ip":
+        return facts -> present(facts.message.ip);
+      case "caller":
+        return facts -> present(facts.caller);
+      case "lane":
+        return facts -> present(facts.lane);
+      case "rpc":
+      case "":
+        return facts -> null;
+      default:
+        throw new IllegalArgumentException("the key " + key + " needs a newer starter");
+    }
   }
 
   static String present(String value) {
@@ -89,13 +130,13 @@ record Facts(Message message, String caller, Map<String, String> labels, String 
     ByteArrayOutputStream out = new ByteArrayOutputStream();
     for (int i = 0; i < in.length; i++) {
       boolean isEscape = in[i] == '%' && i + 2 < in.length;
-      if (isEscape && HexFormat.isHexDigit(in[i + 1]) && HexFormat.isHexDigit(in[i + 2])) {
-        out.write(HexFormat.fromHexDigit(in[++i]) << 4 | HexFormat.fromHexDigit(in[++i]));
+      if (isEscape && Character.digit(in[i + 1], 16) >= 0 && Character.digit(in[i + 2], 16) >= 0) {
+        out.write(Character.digit(in[++i], 16) << 4 | Character.digit(in[++i], 16));
       } else {
         out.write(in[i]);
       }
     }
-    return out.toString(StandardCharsets.UTF_8);
+    return new String(out.toByteArray(), StandardCharsets.UTF_8);
   }
 
   /** Percent-encodes everything but letters, digits, {@code _.-~} and the safe characters. */
@@ -106,7 +147,7 @@ record Facts(Message message, String caller, Map<String, String> labels, String 
       if (isPlain || safe.indexOf(each) >= 0) {
         quoted.append((char) each);
       } else {
-        quoted.append('%').append(HexFormat.of().withUpperCase().toHexDigits(each));
+        quoted.append(String.format("%%%02X", each));
       }
     }
     return quoted.toString();

@@ -1,21 +1,30 @@
 package io.ssgovern.spring;
 
 import java.io.IOException;
+import java.lang.management.ManagementFactory;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.apache.commons.logging.Log;
@@ -25,30 +34,49 @@ import org.apache.commons.logging.LogFactory;
  * Follows all services of this process by one long poll.
  *
  * <p>Invariants: a poll names a tag only after every new call obeys it, because that poll is the
- * acknowledgement that ends a drain. A failure leaves the last instances and rules in place.
+ * acknowledgement that ends a drain. A failure leaves the last instances and rules in place. The
+ * disk cache never replaces a node's answer.
  */
 final class Follower implements AutoCloseable {
   private static final Log LOG = LogFactory.getLog(Follower.class);
   private static final Duration WAIT = Duration.ofSeconds(5);
   private static final Duration POLL_MAX = Duration.ofSeconds(60);
   private static final long FIRST_LIST_S = 5;
+  private static final long SPELLINGS_S = 30;
   private static final int SERVICES_MAX = 256;
   private static final int NAME_CHARS_MAX = 512;
   private static final int FAULT_CHARS_MAX = 200;
 
-  private record Key(String service, boolean isOwn) {}
-
-  /** One service. Only the polling thread writes it. */
+  /** One service. */
   static final class Followed {
     /** Done once calls stop waiting for the first list, whether or not it has arrived. */
     final CompletableFuture<Void> ready = new CompletableFuture<>();
 
+    private final String service;
+    private final boolean isOwn;
     private volatile Target target = Target.UNKNOWN;
-    private String tag = "";
+    private volatile boolean hadInstances;
+
+    /** The same name in another case, because Eureka's callers write ORDERS for orders. */
+    private volatile Followed respelled;
+
+    private volatile String tag = "";
     private String fault = "";
 
+    private Followed(String service, boolean isOwn) {
+      this.service = service;
+      this.isOwn = isOwn;
+    }
+
     Target now() {
-      return target.at(System.currentTimeMillis());
+      Followed other = hadInstances ? null : respelled;
+      boolean isOther = other != null && (other.hadInstances || target.rules.switches.isEmpty());
+      return (isOther ? other.target : target).at(System.currentTimeMillis());
+    }
+
+    private void set(Target next) {
+      target = next;
+      hadInstances |= !next.instances.isEmpty();
     }
   }
 
@@ -61,19 +89,36 @@ final class Follower implements AutoCloseable {
   volatile boolean isCutOff;
 
   private final Nodes nodes;
+  private final DiskCache cache;
+  private final Catalog catalog;
   private final String path;
   private final String id = UUID.randomUUID().toString();
   private final String host = hostName();
-  private final Map<Key, Followed> followed = new ConcurrentHashMap<>();
-  private final ExecutorService threads = Executors.newCachedThreadPool(daemons("ssgovern-poll"));
+  private final String pid = ManagementFactory.getRuntimeMXBean().getName().split("@")[0];
+  private final Map<String, Followed> followed = new ConcurrentHashMap<>();
+  private final ThreadPoolExecutor threads =
+      new ThreadPoolExecutor(
+          0,
+          Integer.MAX_VALUE,
+          1,
+          TimeUnit.MINUTES,
+          new SynchronousQueue<>(),
+          daemons("ssgovern-poll"),
+          new ThreadPoolExecutor.DiscardPolicy());
+  private final ScheduledExecutorService timer =
+      new ScheduledThreadPoolExecutor(1, daemons("ssgovern-timer"));
   private Future<Json> poll;
 
-  Follower(Nodes nodes, String group, Target.Caller caller) {
+  Follower(Nodes nodes, String group, Target.Caller caller, DiskCache cache) {
     this.nodes = nodes;
     this.caller = caller;
+    this.cache = cache;
+    catalog = new Catalog(nodes, group, cache);
     path = "following/" + Facts.quote(group, "");
-    own = caller.name().isEmpty() ? new Followed() : add(new Key(caller.name(), true));
+    own = caller.name.isEmpty() ? new Followed("", true) : add(caller.name, true);
     threads.execute(this::run);
+    Runnable search = () -> threads.execute(() -> respell(new ArrayList<>(followed.values())));
+    timer.scheduleWithFixedDelay(search, SPELLINGS_S, SPELLINGS_S, TimeUnit.SECONDS);
   }
 
   static ThreadFactory daemons(String name) {
@@ -86,61 +131,142 @@ final class Follower implements AutoCloseable {
 
   /** Returns a service, which is followed from its first use on. */
   Followed follow(String service) {
-    Key key = new Key(service, false);
-    Followed found = followed.get(key);
-    return found == null ? add(key) : found;
+    Followed found = followed.get(keyOf(service, false));
+    return found == null ? add(service, false) : found;
   }
 
-  private synchronized Followed add(Key key) {
+  /** Returns the names of all services. Actuator's health check must not wait for absent nodes. */
+  List<String> names() {
+    return isCutOff ? catalog.last() : catalog.fetch();
+  }
+
+  /** Returns a value that changes with the available instances of the followed services. */
+  Set<Object> available() {
+    Set<Object> found = new HashSet<>();
+    for (Followed each : followed.values()) {
+      for (Target.Instance one : Target.only(each.target.instances, any -> any.healthy)) {
+        found.add(Arrays.asList(each.service, one.id, one.host, one.port, one.labels));
+      }
+    }
+    return found;
+  }
+
+  private static String keyOf(String service, boolean isOwn) {
+    return (isOwn ? "own " : "called ") + service;
+  }
+
+  private synchronized Followed add(String service, boolean isOwn) {
+    String key = keyOf(service, isOwn);
     if (!followed.containsKey(key)) {
       if (followed.size() >= SERVICES_MAX) {
         throw new IllegalStateException("a process can call " + SERVICES_MAX + " services at most");
-      } else if (key.service.length() > NAME_CHARS_MAX) {
+      } else if (service.length() > NAME_CHARS_MAX) {
         // A node would reject every poll that has it, and with it all other services.
         throw new IllegalArgumentException("no service has a name this long");
       }
-      followed.put(key, new Followed());
-      followed.get(key).ready.completeOnTimeout(null, FIRST_LIST_S, TimeUnit.SECONDS);
+      Followed added = new Followed(service, isOwn);
+      timer.schedule(() -> stopWaiting(added), FIRST_LIST_S, TimeUnit.SECONDS);
+      followed.put(key, added);
+      if (isCutOff) {
+        threads.execute(() -> restore(added));
+      }
       if (poll != null) {
-        poll.cancel(true);
+        // The node ends this poll when the next one arrives.
+        poll.cancel(false);
       }
       notifyAll();
     }
     return followed.get(key);
   }
 
+  private void stopWaiting(Followed each) {
+    restore(each);
+    each.ready.complete(null);
+  }
+
+  /** Uses the disk cache for a service that no node has sent. */
+  private void restore(Followed each) {
+    synchronized (each) {
+      if (each.ready.isDone() || each.target != Target.UNKNOWN || !each.tag.isEmpty()) {
+        return;
+      }
+      Target cached = cache.read(keyOf(each.service, each.isOwn), Follower::targetOf);
+      if (cached == null) {
+        return;
+      }
+      each.set(cached);
+    }
+    LOG.warn("no node has answered: using the disk cache for " + each.service);
+    release(each);
+  }
+
+  private static Target targetOf(Json service) {
+    return new Target(service, System.currentTimeMillis());
+  }
+
+  /** Lets calls proceed; for a name without instances, after looking for another spelling. */
+  private void release(Followed each) {
+    if (each.isOwn || each.hadInstances) {
+      each.ready.complete(null);
+    } else if (!each.ready.isDone()) {
+      threads.execute(() -> respell(Collections.singletonList(each)));
+    }
+  }
+
+  private void respell(List<Followed> services) {
+    List<String> names = null;
+    for (Followed each : services) {
+      Followed known = each.respelled;
+      if (each.isOwn || each.hadInstances || known != null && known.hadInstances) {
+        continue;
+      }
+      names = names == null ? names() : names;
+      String other =
+          names.contains(each.service)
+              ? each.service
+              : names.stream()
+                  .filter(each.service::equalsIgnoreCase)
+                  .findFirst()
+                  .orElse(each.service.toLowerCase(Locale.ROOT));
+      if (other.equals(each.service) || followed.size() >= SERVICES_MAX) {
+        each.ready.complete(null);
+      } else {
+        each.respelled = follow(other);
+        each.respelled.ready.thenRun(() -> each.ready.complete(null));
+      }
+    }
+  }
+
   private synchronized Future<Json> nextPoll() throws InterruptedException {
     while (followed.isEmpty()) {
       wait();
     }
-    Object body = body(followed.entrySet().stream().map(Follower::asked).toList());
-    String url = path + "?wait=" + WAIT.toSeconds() + "s";
-    poll = threads.submit(() -> nodes.send("POST", url, body, null, WAIT));
+    List<Object> asked = new ArrayList<>();
+    for (Followed each : followed.values()) {
+      asked.add(
+          Json.object(
+              "service",
+              each.service,
+              "own",
+              each.isOwn,
+              "applied",
+              each.tag,
+              "fault",
+              each.fault));
+    }
+    String url = path + "?wait=" + WAIT.getSeconds() + "s";
+    poll = threads.submit(() -> nodes.send("POST", url, body(asked), null, WAIT));
     return poll;
   }
 
-  private static Object asked(Map.Entry<Key, Followed> entry) {
-    Key key = entry.getKey();
-    Followed each = entry.getValue();
-    return Map.of(
-        "service", key.service, "own", key.isOwn, "applied", each.tag, "fault", each.fault);
-  }
-
   private Object body(List<Object> services) {
-    String name = caller.name().isEmpty() ? "spring" : caller.name();
-    return Map.of(
-        "id",
-        id,
-        "name",
-        name + " (Spring, " + ProcessHandle.current().pid() + "@" + host + ")",
-        "host",
-        host,
-        "labels",
-        caller.labels(),
-        "features",
-        List.of("lane", "switch", "route", "call"),
-        "services",
-        services);
+    String name =
+        (caller.name.isEmpty() ? "spring" : caller.name) + " (Spring, " + pid + "@" + host + ")";
+    Map<String, Object> body = Json.object("id", id, "name", name, "host", host);
+    body.put("labels", caller.labels);
+    body.put("features", Arrays.asList("lane", "switch", "route", "call"));
+    body.put("services", services);
+    return body;
   }
 
   private void run() {
@@ -151,6 +277,9 @@ final class Follower implements AutoCloseable {
           LOG.info("following services again");
         } else if (failure != null && failures % 60 == 0 && !threads.isShutdown()) {
           LOG.warn("cannot follow services, and keeping their last instances: " + failure);
+        }
+        if (isCutOff) {
+          followed.values().forEach(this::restore);
         }
         failures = failure == null ? 0 : failures + 1;
         Thread.sleep(ThreadLocalRandom.current().nextLong(1 + Math.min(2000, 200L * failures)));
@@ -163,7 +292,7 @@ final class Follower implements AutoCloseable {
   /** Returns why the poll failed, or null. */
   private String pollOnce() throws InterruptedException {
     try {
-      Json answer = nextPoll().get(POLL_MAX.toSeconds(), TimeUnit.SECONDS);
+      Json answer = nextPoll().get(POLL_MAX.getSeconds(), TimeUnit.SECONDS);
       isCutOff = false;
       answer.get("services").list(each -> each).forEach(this::apply);
       return null;
@@ -174,17 +303,18 @@ final class Follower implements AutoCloseable {
       return e.getCause().getMessage();
     } catch (TimeoutException | RuntimeException e) {
       // This loop must outlive any answer, or the process would keep its lists for ever.
-      synchronized (this) {
-        poll.cancel(true);
-      }
       return e.toString();
     }
   }
 
   private void apply(Json service) {
-    Followed each = followed.get(new Key(service.text("service"), service.flag("own")));
+    String key = keyOf(service.text("service"), service.flag("own"));
+    Followed each = followed.get(key);
     if (service.get("problem").isNull()) {
-      each.target = new Target(service, System.currentTimeMillis());
+      synchronized (each) {
+        each.set(targetOf(service));
+      }
+      cache.write(key, service);
       String fault = String.join("; ", each.target.rules.faults);
       fault = fault.substring(0, Math.min(fault.length(), FAULT_CHARS_MAX));
       if (!fault.isEmpty() && !fault.equals(each.fault)) {
@@ -195,19 +325,21 @@ final class Follower implements AutoCloseable {
       LOG.error("cannot follow " + service.text("service") + ": " + service.text("problem"));
     }
     each.tag = service.text("tag");
-    each.ready.complete(null);
+    release(each);
   }
 
   /** Stops following, and reports that to the node, so that no drain waits for this process. */
   @Override
   public void close() {
+    timer.shutdownNow();
     threads.shutdownNow();
+    followed.values().forEach(each -> each.ready.complete(null));
     try {
-      nodes.send("POST", path, body(List.of()), null, Duration.ZERO);
+      if (!isCutOff) {
+        nodes.send("POST", path, body(Collections.emptyList()), null, Duration.ZERO);
+      }
     } catch (IOException e) {
       LOG.debug("the node will forget this process by itself", e);
-    } catch (InterruptedException e) {
-      Thread.currentThread().interrupt();
     }
   }
 

@@ -1,54 +1,65 @@
 package io.ssgovern.spring;
 
-import java.util.List;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
-import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.discovery.event.HeartbeatEvent;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationListener;
 
 /**
- * Tells Spring Cloud Gateway's discovery locator which services have instances. It builds its
- * routes anew only when the value of a HeartbeatEvent changes.
+ * Publishes Spring Cloud's HeartbeatEvent, whose listeners read the registry anew when its value
+ * changes. The value holds the instances of the followed services.
  */
 final class Heartbeats implements ApplicationListener<ApplicationReadyEvent>, AutoCloseable {
+  /** The beans of Spring Cloud Gateway and Spring Boot Admin that need every service. */
   static final String LOCATOR = "discoveryClientRouteDefinitionLocator";
 
+  private static final String ADMIN = "instanceDiscoveryListener";
   private static final Log LOG = LogFactory.getLog(Heartbeats.class);
   private static final long PAUSE_S = 5;
+  private static final int UNCHANGED_MAX = 6;
 
   private final ApplicationContext context;
-  private final DiscoveryClient discovery;
+  private final Follower follower;
   private final ScheduledExecutorService timer =
-      Executors.newSingleThreadScheduledExecutor(Follower.daemons("ssgovern-routes"));
+      Executors.newSingleThreadScheduledExecutor(Follower.daemons("ssgovern-heartbeat"));
+  private Object published;
+  private int unchanged;
 
-  Heartbeats(ApplicationContext context, DiscoveryClient discovery) {
+  Heartbeats(ApplicationContext context, Follower follower) {
     this.context = context;
-    this.discovery = discovery;
+    this.follower = follower;
   }
 
   @Override
   public void onApplicationEvent(ApplicationReadyEvent event) {
-    if (event.getApplicationContext() == context && context.containsBean(LOCATOR)) {
+    if (event.getApplicationContext() == context) {
       timer.scheduleWithFixedDelay(this::beat, 0, PAUSE_S, TimeUnit.SECONDS);
     }
   }
 
   private void beat() {
     try {
-      List<String> served =
-          discovery.getServices().stream()
-              .filter(each -> !discovery.getInstances(each).isEmpty())
-              .toList();
-      context.publishEvent(new HeartbeatEvent(this, served));
+      if (context.containsBean(LOCATOR) || context.containsBean(ADMIN)) {
+        follower.names().forEach(each -> follower.follow(each).ready.join());
+      }
+    } catch (RuntimeException e) {
+      LOG.warn("cannot follow every service: " + e.getMessage());
+    }
+    try {
+      Object value = follower.available();
+      if (!value.equals(published) || ++unchanged >= UNCHANGED_MAX) {
+        published = value;
+        unchanged = 0;
+        context.publishEvent(new HeartbeatEvent(this, value));
+      }
     } catch (RuntimeException e) {
       // An exception would end the schedule.
-      LOG.warn("cannot refresh the gateway's routes: " + e);
+      LOG.warn("a listener of HeartbeatEvent failed", e);
     }
   }
 

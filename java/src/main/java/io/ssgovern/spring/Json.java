@@ -2,6 +2,7 @@ package io.ssgovern.spring;
 
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -9,7 +10,13 @@ import java.util.function.Function;
 import java.util.stream.Collectors;
 
 /** A JSON value. Applications differ in their JSON library, so the starter relies on none. */
-record Json(Object value) {
+final class Json {
+  final Object value;
+
+  Json(Object value) {
+    this.value = value;
+  }
+
   private static final int DEPTH_MAX = 200;
 
   /** Throws IllegalArgumentException if the text is no JSON. */
@@ -21,17 +28,30 @@ record Json(Object value) {
     }
   }
 
-  /** Encodes maps, collections, strings, numbers and booleans. */
+  /** Returns a map of names and values, which alternate. */
+  static Map<String, Object> object(Object... members) {
+    Map<String, Object> map = new LinkedHashMap<>();
+    for (int index = 0; index < members.length; index += 2) {
+      map.put((String) members[index], members[index + 1]);
+    }
+    return map;
+  }
+
+  /** Encodes parsed values, maps, collections, strings, numbers and booleans. */
   static String write(Object value) {
-    if (value instanceof Map<?, ?> map) {
-      return map.entrySet().stream()
-          .map(each -> write(each.getKey()) + ":" + write(each.getValue()))
-          .collect(Collectors.joining(",", "{", "}"));
-    } else if (value instanceof Collection<?> list) {
-      return list.stream().map(Json::write).collect(Collectors.joining(",", "[", "]"));
-    } else if (value instanceof String text) {
+    if (value instanceof Json) {
+      return write(((Json) value).value);
+    } else if (value instanceof Map) {
+      return ((Map<?, ?>) value)
+          .entrySet().stream()
+              .map(each -> write(each.getKey()) + ":" + write(each.getValue()))
+              .collect(Collectors.joining(",", "{", "}"));
+    } else if (value instanceof Collection) {
+      return ((Collection<?>) value)
+          .stream().map(Json::write).collect(Collectors.joining(",", "[", "]"));
+    } else if (value instanceof String) {
       StringBuilder quoted = new StringBuilder("\"");
-      for (char each : text.toCharArray()) {
+      for (char each : ((String) value).toCharArray()) {
         boolean isPlain = each >= ' ' && each != '"' && each != '\\';
         quoted.append(isPlain ? each : String.format("\\u%04x", (int) each));
       }
@@ -41,9 +61,8 @@ record Json(Object value) {
   }
 
   Json get(String name) {
-    return value instanceof Map<?, ?> map && map.get(name) instanceof Json found
-        ? found
-        : new Json(null);
+    Object found = value instanceof Map ? ((Map<?, ?>) value).get(name) : null;
+    return found == null ? new Json(null) : (Json) found;
   }
 
   boolean isNull() {
@@ -67,15 +86,16 @@ record Json(Object value) {
   }
 
   <T> List<T> list(Function<Json, T> read) {
-    return value instanceof List<?> list
-        ? list.stream().map(Json.class::cast).map(read).toList()
-        : List.of();
+    return value instanceof List
+        ? ((List<?>) value).stream().map(Json.class::cast).map(read).collect(Collectors.toList())
+        : Collections.emptyList();
   }
 
   <T> Map<String, T> map(Function<Json, T> read) {
     Map<String, T> found = new LinkedHashMap<>();
-    if (value instanceof Map<?, ?> map) {
-      map.forEach((name, each) -> found.put((String) name, read.apply((Json) each)));
+    if (value instanceof Map) {
+      ((Map<?, ?>) value)
+          .forEach((name, each) -> found.put((String) name, read.apply((Json) each)));
     }
     return found;
   }
@@ -113,11 +133,10 @@ record Json(Object value) {
         at++;
       }
       String word = text.substring(start, at);
-      return switch (word) {
-        case "null" -> new Json(null);
-        case "true", "false" -> new Json(Boolean.valueOf(word));
-        default -> new Json(Double.valueOf(word));
-      };
+      if ("true".equals(word) || "false".equals(word)) {
+        return new Json(Boolean.valueOf(word));
+      }
+      return new Json("null".equals(word) ? null : Double.valueOf(word));
     }
 
     private String string() {
@@ -126,7 +145,7 @@ record Json(Object value) {
         if (each != '\\') {
           found.append(each);
         } else if (text.charAt(at++) == 'u') {
-          found.append((char) Integer.parseInt(text, at, at += 4, 16));
+          found.append((char) Integer.parseInt(text.substring(at, at += 4), 16));
         } else {
           found.append("\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(text.charAt(at - 1))));
         }

@@ -21,12 +21,12 @@ public final class Lanes {
 
   /** Returns the lane of this thread's request; "" if it has none. */
   public static String current() {
-    return context().lane();
+    return context().lane;
   }
 
   /** Returns the lane of a reactive request; "" if it has none. */
   public static String current(ContextView view) {
-    return context(view, context()).lane();
+    return context(view, context()).lane;
   }
 
   /** Sends the calls of some work, and those that they cause, through a lane; "" for none. */
@@ -34,12 +34,7 @@ public final class Lanes {
     if (!lane.isEmpty() && !CallContext.IS_LANE.test(lane)) {
       throw new IllegalArgumentException("a lane has up to 64 letters, digits, '.', '_' and '-'");
     }
-    CallContext before = swap(context().inLane(lane));
-    try {
-      return work.get();
-    } finally {
-      swap(before);
-    }
+    return within(context().inLane(lane), work);
   }
 
   /** Binds a task to this thread's lane, to run it in another thread. Fits a TaskDecorator. */
@@ -53,6 +48,15 @@ public final class Lanes {
         swap(before);
       }
     };
+  }
+
+  static <T> T within(CallContext context, Supplier<T> work) {
+    CallContext before = swap(context);
+    try {
+      return work.get();
+    } finally {
+      swap(before);
+    }
   }
 
   static CallContext context() {
@@ -73,10 +77,10 @@ public final class Lanes {
 
   private static Publisher<Object> withThreadsContext(Publisher<Object> source) {
     CallContext found = CURRENT.get();
-    if (found != null && source instanceof Mono<Object> mono) {
-      return mono.contextWrite(context -> withDefault(context, found));
-    } else if (found != null && source instanceof Flux<Object> flux) {
-      return flux.contextWrite(context -> withDefault(context, found));
+    if (found != null && source instanceof Mono) {
+      return ((Mono<Object>) source).contextWrite(context -> withDefault(context, found));
+    } else if (found != null && source instanceof Flux) {
+      return ((Flux<Object>) source).contextWrite(context -> withDefault(context, found));
     }
     return source;
   }

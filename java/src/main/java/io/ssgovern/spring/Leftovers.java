@@ -2,12 +2,12 @@ package io.ssgovern.spring;
 
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
-import java.util.TreeMap;
+import java.util.Set;
+import java.util.TreeSet;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
-import org.springframework.boot.context.properties.source.ConfigurationPropertyState;
+import org.springframework.boot.context.properties.source.IterableConfigurationPropertySource;
 import org.springframework.cloud.client.serviceregistry.AutoServiceRegistration;
 import org.springframework.context.ApplicationContext;
 import org.springframework.core.env.Environment;
@@ -15,24 +15,41 @@ import org.springframework.core.env.Environment;
 /** Finds what remains of an application's former registry, and would mislead in silence. */
 final class Leftovers {
   private static final String NACOS = "spring.cloud.nacos.discovery.";
-  private static final Map<String, String> SUCCESSORS =
-      Map.ofEntries(
-          Map.entry(NACOS + "namespace", "namespace"),
-          Map.entry(NACOS + "group", "group"),
-          Map.entry(NACOS + "service", "service"),
-          Map.entry(NACOS + "cluster-name", "zone"),
-          Map.entry(NACOS + "weight", "weight"),
-          Map.entry(NACOS + "metadata", "metadata"),
-          Map.entry(NACOS + "ip", "host"),
-          Map.entry(NACOS + "port", "port"),
-          Map.entry(NACOS + "register-enabled", "register"),
-          Map.entry(NACOS + "enabled", "enabled"),
-          Map.entry("eureka.instance.metadata-map", "metadata"),
-          Map.entry("eureka.instance.ip-address", "host"),
-          Map.entry("eureka.instance.hostname", "host"),
-          Map.entry("eureka.instance.non-secure-port", "port"),
-          Map.entry("eureka.client.register-with-eureka", "register"),
-          Map.entry("eureka.client.enabled", "enabled"));
+  private static final String BALANCER = "spring.cloud.loadbalancer.";
+  private static final String[][] SUCCESSORS = {
+    {NACOS + "server-addr", "server"},
+    {NACOS + "namespace", "namespace"},
+    {NACOS + "group", "group"},
+    {NACOS + "service", "service"},
+    {NACOS + "cluster-name", "zone"},
+    {NACOS + "weight", "weight"},
+    {NACOS + "metadata", "metadata"},
+    {NACOS + "secure", "metadata.secure"},
+    {NACOS + "ip", "host"},
+    {NACOS + "port", "port"},
+    {NACOS + "register-enabled", "register"},
+    {NACOS + "enabled", "enabled"},
+    {"eureka.client.service-url", "server"},
+    {"eureka.client.register-with-eureka", "register"},
+    {"eureka.client.enabled", "enabled"},
+    {"eureka.instance.appname", "service"},
+    {"eureka.instance.metadata-map", "metadata"},
+    {"eureka.instance.secure-port-enabled", "metadata.secure"},
+    {"eureka.instance.ip-address", "host"},
+    {"eureka.instance.hostname", "host"},
+    {"eureka.instance.non-secure-port", "port"},
+    {BALANCER + "zone", "zone"}
+  };
+  private static final String[] IGNORED = {
+    "spring.cloud.nacos.discovery",
+    "eureka.client",
+    "eureka.instance",
+    "spring.cloud.config.discovery",
+    BALANCER + "nacos",
+    BALANCER + "configurations",
+    BALANCER + "hint",
+    BALANCER + "sticky-session"
+  };
 
   private Leftovers() {}
 
@@ -45,25 +62,42 @@ final class Leftovers {
               + " starter, unless it serves another registry");
     }
     Environment environment = context.getEnvironment();
-    new TreeMap<>(SUCCESSORS)
-        .forEach(
-            (old, own) -> {
-              if (isSet(environment, old) && !isSet(environment, "ssgovern." + own)) {
-                found.add("ss-govern does not read " + old + ": set ssgovern." + own);
-              }
-            });
+    Set<String> ignored = new TreeSet<>();
+    for (String prefix : IGNORED) {
+      ignored.addAll(namesUnder(environment, prefix));
+    }
+    for (String[] pair : SUCCESSORS) {
+      if (isSet(environment, pair[0]) && !isSet(environment, "ssgovern." + pair[1])) {
+        found.add("ss-govern does not read " + pair[0] + ": set ssgovern." + pair[1]);
+        ignored.removeAll(namesUnder(environment, pair[0]));
+      }
+    }
+    if (!ignored.isEmpty()) {
+      found.add("ss-govern ignores these settings: " + String.join(", ", ignored));
+    }
+    if (context.containsBean(Heartbeats.LOCATOR) && isSet(environment, "eureka.client")) {
+      found.add("the gateway's locator spells paths as services are registered, not in capitals");
+    }
     return found;
   }
 
-  /** In any of Spring's spellings, as a value or as a map. */
-  private static boolean isSet(Environment environment, String property) {
+  /** In any of Spring's spellings, as a value, a list or a map. */
+  static boolean isSet(Environment environment, String property) {
+    return !namesUnder(environment, property).isEmpty();
+  }
+
+  private static List<String> namesUnder(Environment environment, String property) {
     ConfigurationPropertyName name = ConfigurationPropertyName.of(property);
+    List<String> found = new ArrayList<>();
     for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {
-      if (source.getConfigurationProperty(name) != null
-          || source.containsDescendantOf(name) == ConfigurationPropertyState.PRESENT) {
-        return true;
+      if (source.getConfigurationProperty(name) != null) {
+        found.add(property);
+      }
+      if (source instanceof IterableConfigurationPropertySource) {
+        ((IterableConfigurationPropertySource) source)
+            .stream().filter(name::isAncestorOf).forEach(each -> found.add(each.toString()));
       }
     }
-    return false;
+    return found;
   }
 }

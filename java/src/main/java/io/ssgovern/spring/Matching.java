@@ -4,6 +4,7 @@ import java.math.BigInteger;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
@@ -37,7 +38,8 @@ final class Matching {
       tests.add(facts -> test.test(read.apply(facts)));
     }
     for (List<Predicate<Facts>> choices :
-        List.of(match.get("ip").list(Matching::network), match.get("any").list(Matching::match))) {
+        Arrays.asList(
+            match.get("ip").list(Matching::network), match.get("any").list(Matching::match))) {
       if (!choices.isEmpty()) {
         tests.add(anyOf(choices));
       }
@@ -66,18 +68,21 @@ final class Matching {
     return wanted.isEmpty() ? allowed : anyOf(wanted).and(allowed);
   }
 
+  static Predicate<String> whole(Pattern pattern) {
+    return value -> pattern.matcher(value).matches();
+  }
+
   private static Predicate<String> pattern(String pattern, boolean isPath) {
     Matcher range = RANGE.matcher(pattern);
     if (pattern.startsWith("~")) {
-      Predicate<String> fits = regex(pattern.substring(1)).asMatchPredicate();
+      Predicate<String> fits = whole(regex(pattern.substring(1)));
       return value -> value.codePoints().count() <= REGEX_INPUT_CHARS_MAX && fits.test(value);
     } else if (isPath && WILDCARD.matcher(pattern.replace('*', '/')).find()) {
-      return template(pattern).asMatchPredicate();
+      return whole(template(pattern));
     } else if (range.matches()) {
       long low = Long.parseLong(range.group(1));
       long high = Long.parseLong(range.group(2));
-      return NUMBER
-          .asMatchPredicate()
+      return whole(NUMBER)
           .and(value -> low <= Long.parseLong(value) && Long.parseLong(value) <= high);
     } else if (pattern.endsWith("*")) {
       String start = pattern.substring(0, pattern.length() - 1);
@@ -92,16 +97,22 @@ final class Matching {
   /** Java spells three things unlike RE2: named groups, a plain brace, and the vertical tab. */
   private static Pattern regex(String expression) {
     Matcher tokens = REGEX_TOKEN.matcher(expression);
-    String translated = tokens.replaceAll(each -> Matcher.quoteReplacement(inJava(each.group())));
-    return Pattern.compile(translated, Pattern.UNIX_LINES);
+    StringBuffer translated = new StringBuffer();
+    while (tokens.find()) {
+      tokens.appendReplacement(translated, Matcher.quoteReplacement(inJava(tokens.group())));
+    }
+    return Pattern.compile(tokens.appendTail(translated).toString(), Pattern.UNIX_LINES);
   }
 
   private static String inJava(String token) {
-    return switch (token) {
-      case "{" -> "\\{";
-      case "\\v" -> "\\x0b";
-      default -> token.startsWith("(") ? "(?:" : token;
-    };
+    switch (token) {
+      case "{":
+        return "\\{";
+      case "\\v":
+        return "\\x0b";
+      default:
+        return token.startsWith("(") ? "(?:" : token;
+    }
   }
 
   private static Pattern template(String template) {
@@ -120,7 +131,7 @@ final class Matching {
     int hostBits = parts.length == 1 ? 0 : 8 * base.length - Integer.parseInt(parts[1]);
     BigInteger prefix = new BigInteger(1, base).shiftRight(hostBits);
     return facts -> {
-      byte[] address = address(facts.message().ip());
+      byte[] address = address(facts.message.ip);
       return address.length == base.length
           && new BigInteger(1, address).shiftRight(hostBits).equals(prefix);
     };

@@ -1,16 +1,22 @@
 package io.ssgovern.spring;
 
 import java.io.IOException;
+import java.io.InputStream;
+import java.io.OutputStream;
 import java.net.DatagramSocket;
+import java.net.HttpURLConnection;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.stream.Collectors;
+import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLSocketFactory;
+import org.springframework.util.StreamUtils;
 
 /** Sends requests to the HTTP API of one namespace, and moves to the next node when one fails. */
 final class Nodes {
@@ -31,21 +37,21 @@ final class Nodes {
   private final List<URI> servers;
   private final String prefix;
   private final String token;
-  private final HttpClient client;
+  private final SSLSocketFactory tls;
   private volatile int current;
 
   Nodes(List<String> servers, String namespace, String token, SSLContext tls) {
-    this.servers = servers.stream().map(each -> parse(each.strip(), tls != null)).toList();
+    this.servers =
+        servers.stream().map(each -> parse(each.trim(), tls != null)).collect(Collectors.toList());
     this.prefix = "/api/v1/namespaces/" + Facts.quote(namespace, "") + "/";
-    this.token = token.strip();
+    this.token = token.trim();
     if (servers.isEmpty()) {
       throw new IllegalArgumentException("ssgovern.server is empty: name a node's HTTP port");
     } else if (!this.token.matches("[!-~]*")) {
       // The JDK's own complaint would quote the header.
       throw new IllegalArgumentException("ssgovern.token has characters that no token has");
     }
-    HttpClient.Builder builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1);
-    client = (tls == null ? builder : builder.sslContext(tls)).connectTimeout(PATIENCE).build();
+    this.tls = tls == null ? null : tls.getSocketFactory();
     current = ThreadLocalRandom.current().nextInt(servers.size());
   }
 
@@ -61,35 +67,28 @@ final class Nodes {
 
   /** Returns the address of the interface through which nodes are reached. Sends nothing. */
   String ownAddress() throws IOException {
-    try (DatagramSocket probe = new DatagramSocket()) {
-      probe.connect(InetAddress.getByName(servers.get(current).getHost()), 7421);
-      InetAddress own = probe.getLocalAddress();
-      return (own.isAnyLocalAddress() ? InetAddress.getLocalHost() : own).getHostAddress();
+    IOException failure = null;
+    for (URI server : servers) {
+      try (DatagramSocket probe = new DatagramSocket()) {
+        probe.connect(new InetSocketAddress(InetAddress.getByName(server.getHost()), 7421));
+        InetAddress own = probe.getLocalAddress();
+        return (own.isAnyLocalAddress() ? InetAddress.getLocalHost() : own).getHostAddress();
+      } catch (IOException e) {
+        failure = e;
+      }
     }
+    throw failure;
   }
 
   /** Tries each node once. All requests of the starter are safe to repeat. */
   Json send(String method, String path, Object body, String lease, Duration wait)
-      throws IOException, InterruptedException {
+      throws IOException {
     IOException failure = null;
     int first = current;
     for (int tried = 0; tried < servers.size(); tried++) {
       int index = (first + tried) % servers.size();
-      HttpRequest.Builder request =
-          HttpRequest.newBuilder(URI.create(servers.get(index) + prefix + path))
-              .timeout(wait.plus(PATIENCE))
-              .header("content-type", "application/json")
-              .method(
-                  method,
-                  HttpRequest.BodyPublishers.ofString(body == null ? "" : Json.write(body)));
-      if (!token.isEmpty()) {
-        request.header("authorization", "Bearer " + token);
-      }
-      if (lease != null) {
-        request.header("lease", lease);
-      }
       try {
-        return read(client.send(request.build(), HttpResponse.BodyHandlers.ofString()));
+        return exchange(servers.get(index), method, path, body, lease, wait);
       } catch (RejectedException e) {
         throw e;
       } catch (IOException | IllegalArgumentException e) {
@@ -101,9 +100,40 @@ final class Nodes {
     throw failure;
   }
 
-  private static Json read(HttpResponse<String> response) throws IOException {
-    int status = response.statusCode();
-    Json answer = Json.parse(response.body());
+  private Json exchange(
+      URI server, String method, String path, Object body, String lease, Duration wait)
+      throws IOException {
+    HttpURLConnection request =
+        (HttpURLConnection) URI.create(server + prefix + path).toURL().openConnection();
+    if (tls != null && request instanceof HttpsURLConnection) {
+      ((HttpsURLConnection) request).setSSLSocketFactory(tls);
+    }
+    request.setConnectTimeout((int) PATIENCE.toMillis());
+    request.setReadTimeout((int) wait.plus(PATIENCE).toMillis());
+    request.setInstanceFollowRedirects(false);
+    request.setRequestMethod(method);
+    request.setRequestProperty("accept", "application/json");
+    request.setRequestProperty("content-type", "application/json");
+    if (!token.isEmpty()) {
+      request.setRequestProperty("authorization", "Bearer " + token);
+    }
+    if (lease != null) {
+      request.setRequestProperty("lease", lease);
+    }
+    if (body != null || "PUT".equals(method)) {
+      request.setDoOutput(true);
+      try (OutputStream out = request.getOutputStream()) {
+        out.write((body == null ? "" : Json.write(body)).getBytes(StandardCharsets.UTF_8));
+      }
+    }
+    int status = request.getResponseCode();
+    try (InputStream in = status < 400 ? request.getInputStream() : request.getErrorStream()) {
+      return read(status, StreamUtils.copyToString(in, StandardCharsets.UTF_8));
+    }
+  }
+
+  private static Json read(int status, String body) throws IOException {
+    Json answer = Json.parse(body);
     if (status >= 500) {
       throw new IOException(status + " " + answer.text("detail"));
     } else if (status >= 300) {

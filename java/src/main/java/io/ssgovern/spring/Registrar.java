@@ -8,10 +8,13 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
+import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
+import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationEvent;
 import org.springframework.context.ApplicationListener;
@@ -29,23 +32,38 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
   private static final Log LOG = LogFactory.getLog(Registrar.class);
   private static final long RETRY_MS = 500;
 
+  /**
+   * No instance has this id, so its drain shows whether a drain is allowed, and changes nothing.
+   */
+  private static final String NO_INSTANCE = "check-of-the-right-to-drain";
+
   /** Spring Cloud's own switch, which {@code @EnableDiscoveryClient(autoRegister)} sets too. */
   private static final String AUTOMATIC = "spring.cloud.service-registry.auto-registration.enabled";
+
+  final OwnInstance instance;
 
   private final ApplicationContext context;
   private final SsGovernProperties settings;
   private final Nodes nodes;
   private final Follower follower;
+  private final String instances;
   private final String lease = newLease();
   private final ScheduledExecutorService timer =
       Executors.newSingleThreadScheduledExecutor(Follower.daemons("ssgovern-lease"));
-  private int port;
-  private String host;
+
+  /** Held by join and leave. The lock on this is shorter, so that renewals go on in a drain. */
+  private final Object changing = new Object();
+
+  private ScheduledFuture<?> next;
+
+  /** Null while no node can hold this instance. */
   private volatile String path;
+
+  private volatile boolean isWanted;
   private volatile boolean wasRegistered;
   private boolean isRegistered;
-  private boolean isFailing;
-  private boolean isDraining;
+  private boolean isDrainChecked;
+  private Class<?> failure;
 
   Registrar(
       ApplicationContext context, SsGovernProperties settings, Nodes nodes, Follower follower) {
@@ -53,6 +71,10 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
     this.settings = settings;
     this.nodes = nodes;
     this.follower = follower;
+    String service = follower.caller.name;
+    instance = new OwnInstance(context, settings, nodes, service);
+    String group = Facts.quote(settings.group(), "");
+    instances = "services/" + group + "/" + Facts.quote(service, "") + "/instances/";
   }
 
   @Override
@@ -67,62 +89,99 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
 
   @Override
   public void onApplicationEvent(ApplicationEvent event) {
+    // The events of child contexts, such as Feign's, arrive here too.
+    if (event instanceof ApplicationReadyEvent
+        && ((ApplicationReadyEvent) event).getApplicationContext() == context) {
+      start(context.getEnvironment());
+    } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
+      stop();
+    }
+  }
+
+  private void start(Environment environment) {
+    Leftovers.warnings(context).forEach(LOG::warn);
+    if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
+      return;
+    } else if (instance.servedPort() <= 0) {
+      LOG.info("not registering, as no embedded web server runs; for a WAR, set ssgovern.port");
+      return;
+    }
+    join();
+  }
+
+  private void stop() {
+    synchronized (changing) {
+      leave();
+      timer.shutdownNow();
+    }
     try {
-      // The events of child contexts, such as Feign's, arrive here too.
-      if (event instanceof ApplicationReadyEvent ready
-          && ready.getApplicationContext() == context) {
-        start(context.getEnvironment());
-      } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
-        drain();
-      }
+      // A caller may have chosen this instance just before it confirmed.
+      Thread.sleep(wasRegistered ? settings.drainPause().toMillis() : 0);
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }
   }
 
-  private void start(Environment environment) throws InterruptedException {
-    int served = environment.getProperty("local.server.port", Integer.class, 0);
-    port = settings.port() == null ? served : settings.port();
-    Leftovers.warnings(context).forEach(LOG::warn);
-    if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
-      return;
-    } else if (port <= 0) {
-      LOG.info("not registering, as no embedded web server runs; for a WAR, set ssgovern.port");
-      return;
-    } else if (follower.caller.name().isEmpty()) {
+  boolean isWanted() {
+    return isWanted;
+  }
+
+  /** Registers, now or when a node answers. Throws IllegalStateException if a node rejects it. */
+  void join() {
+    if (instance.getServiceId().isEmpty()) {
       throw new IllegalStateException("set spring.application.name, or ssgovern.register=false");
     }
-    String bound = environment.getProperty("server.address", "").replaceAll("^[0.:]*$", "");
-    host = Facts.present(settings.host() == null ? bound : settings.host());
     // The first request must find the lanes that it may enter.
     follower.own.ready.join();
-    keep(true);
+    instance.describeManagement();
+    context.publishEvent(new InstancePreRegisteredEvent(this, instance));
+    synchronized (changing) {
+      if (timer.isShutdown()) {
+        return;
+      }
+      synchronized (this) {
+        isWanted = true;
+        isRegistered = false;
+        keep(true);
+      }
+    }
+    context.publishEvent(new InstanceRegisteredEvent<>(this, instance));
   }
 
   /** Registers or renews, and schedules its own next run. */
   private synchronized void keep(boolean isFirst) {
     long pauseMs = settings.ttl().toMillis() / 3;
     try {
-      if (!(isRegistered && renew()) && !isDraining) {
+      if (!(isRegistered && renew()) && isWanted) {
         register();
       }
-      isFailing = false;
+      if (isRegistered && !isDrainChecked) {
+        checkDrain();
+      }
+      failure = null;
     } catch (IOException e) {
-      if (isFirst && e instanceof Nodes.RejectedException) {
+      boolean isRejected = e instanceof Nodes.RejectedException;
+      if (isFirst && isRejected) {
+        isWanted = false;
+        path = wasRegistered ? path : null;
         throw new IllegalStateException("ss-govern rejects this instance: " + e.getMessage(), e);
-      } else if (!isFailing) {
+      } else if (e.getClass() != failure && isRejected) {
+        LOG.error("ss-govern rejects this instance, so it receives no calls: " + e.getMessage());
+      } else if (e.getClass() != failure) {
         LOG.warn("cannot register or renew this instance, and trying on: " + e.getMessage());
       }
-      isFailing = true;
+      failure = e.getClass();
       pauseMs = RETRY_MS;
-    } catch (InterruptedException stopped) {
-      Thread.currentThread().interrupt();
-      return;
     }
-    timer.schedule(() -> keep(false), pauseMs, TimeUnit.MILLISECONDS);
+    if (next != null) {
+      next.cancel(false);
+    }
+    if (isWanted || isRegistered) {
+      next = timer.schedule(() -> keep(false), pauseMs, TimeUnit.MILLISECONDS);
+    }
   }
 
-  private boolean renew() throws IOException, InterruptedException {
+  private boolean renew() throws IOException {
     try {
       nodes.send("PUT", path + "/lease", null, lease, Duration.ZERO);
     } catch (Nodes.RejectedException e) {
@@ -134,50 +193,63 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
     return isRegistered;
   }
 
-  private void register() throws IOException, InterruptedException {
-    host = host == null ? nodes.ownAddress() : host;
-    String id = Endpoint.bracketed(host) + ":" + port;
-    String service = follower.caller.name();
-    path =
-        "services/%s/%s/instances/%s"
-            .formatted(
-                Facts.quote(settings.group(), ""), Facts.quote(service, ""), Facts.quote(id, ""));
-    Map<String, Object> instance =
-        Map.of(
-            "host", host,
-            "port", port,
-            "weight", settings.weight(),
-            "zone", follower.caller.labels().getOrDefault("zone", ""),
-            "version", follower.caller.labels().getOrDefault("version", ""),
-            "metadata", settings.metadata(),
-            "ttl_ms", settings.ttl().toMillis());
-    nodes.send("PUT", path, instance, lease, Duration.ZERO);
+  private void register() throws IOException {
+    Map<String, Object> body = Json.object("host", instance.findHost(), "port", instance.getPort());
+    body.put("weight", settings.weight());
+    body.put("zone", follower.caller.labels.getOrDefault("zone", ""));
+    body.put("version", follower.caller.labels.getOrDefault("version", ""));
+    body.put("metadata", instance.getMetadata());
+    body.put("ttl_ms", settings.ttl().toMillis());
+    path = instances + Facts.quote(instance.getInstanceId(), "");
+    nodes.send("PUT", path, body, lease, Duration.ZERO);
     isRegistered = true;
     wasRegistered = true;
-    LOG.info("registered " + service + " at " + id);
+    LOG.info("registered " + instance.getServiceId() + " at " + instance.getInstanceId());
   }
 
-  private void drain() throws InterruptedException {
-    synchronized (this) {
-      isDraining = true;
-    }
+  private void checkDrain() throws IOException {
     try {
-      if (path != null) {
-        Duration timeout = settings.drainTimeout();
-        Object body = Map.of("timeout_ms", timeout.toMillis(), "deregister", true);
-        // The node may use a second more for the answers of other nodes.
-        report(nodes.send("POST", path + "/drain", body, lease, timeout.plusSeconds(1)));
+      nodes.send("POST", instances + NO_INSTANCE + "/drain", Json.object(), lease, Duration.ZERO);
+    } catch (Nodes.RejectedException e) {
+      if (e.status == 403) {
+        LOG.error(
+            "the token may not drain this instance, so a stop cannot wait for callers; upgrade"
+                + " the nodes, or grant the right: "
+                + e.getMessage());
       }
-    } catch (IOException e) {
-      LOG.warn("cannot drain, so callers may call until the lease ends: " + e.getMessage());
-    } finally {
-      timer.shutdownNow();
     }
-    // A caller may have chosen this instance just before it confirmed.
-    Thread.sleep(wasRegistered ? settings.drainPause().toMillis() : 0);
+    isDrainChecked = true;
   }
 
-  private void report(Json drained) throws IOException, InterruptedException {
+  /** Drains and deregisters. If both fail, the lease is no longer renewed. */
+  void leave() {
+    synchronized (changing) {
+      synchronized (this) {
+        isWanted = false;
+      }
+      // A drain's long time-out at each of several absent nodes would outlast a grace period.
+      if (path != null && (follower.isCutOff || !drain())) {
+        deregister();
+      }
+      synchronized (this) {
+        isRegistered = false;
+        path = null;
+      }
+    }
+  }
+
+  /** Returns whether all callers have confirmed, upon which the node removes the instance. */
+  private boolean drain() {
+    Duration timeout = settings.drainTimeout();
+    Object body = Json.object("timeout_ms", timeout.toMillis(), "deregister", true);
+    Json drained;
+    try {
+      // The node may use a second more for the answers of other nodes.
+      drained = nodes.send("POST", path + "/drain", body, lease, timeout.plusSeconds(1));
+    } catch (IOException e) {
+      LOG.warn("cannot drain, and leaving without the callers' confirmation: " + e.getMessage());
+      return false;
+    }
     List<String> ports = drained.get("unconfirmed_ports").list(Json::text);
     if (!ports.isEmpty()) {
       LOG.warn("callers on the ports " + ports + " confirm no drain: see ssgovern.drain-pause");
@@ -187,7 +259,15 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
     } else {
       List<String> late = drained.get("lacking").list(each -> each.text("client_name"));
       LOG.warn("stopping, although these callers have not confirmed the drain: " + late);
+    }
+    return drained.flag("applied");
+  }
+
+  private void deregister() {
+    try {
       nodes.send("DELETE", path, null, lease, Duration.ZERO);
+    } catch (IOException e) {
+      LOG.warn("cannot deregister, so callers may call until the lease ends: " + e.getMessage());
     }
   }
 

@@ -11,27 +11,100 @@ import java.util.function.ToDoubleFunction;
 
 /** The rules of one service that are in force at one time. Mirrors {@code sdk/plans.py}. */
 final class Rules {
-  record Entrance(
-      Predicate<String> at, Predicate<Facts> match, double share, Function<Facts, String> sticky) {}
+  static final class Entrance {
+    final Predicate<String> at;
+    final Predicate<Facts> match;
+    final double share;
+    final Function<Facts, String> sticky;
 
-  record Lane(
-      String id,
-      String name,
-      Predicate<Map<String, String>> members,
-      List<Entrance> enter,
-      boolean fails) {}
+    Entrance(
+        Predicate<String> at,
+        Predicate<Facts> match,
+        double share,
+        Function<Facts, String> sticky) {
+      this.at = at;
+      this.match = match;
+      this.share = share;
+      this.sticky = sticky;
+    }
+  }
 
-  record Switch(
-      String id, Predicate<Facts> match, int status, Map<String, String> headers, byte[] body) {}
+  static final class Lane {
+    final String id;
+    final String name;
+    final Predicate<Map<String, String>> members;
+    final List<Entrance> enter;
+    final boolean fails;
+
+    Lane(
+        String id,
+        String name,
+        Predicate<Map<String, String>> members,
+        List<Entrance> enter,
+        boolean fails) {
+      this.id = id;
+      this.name = name;
+      this.members = members;
+      this.enter = enter;
+      this.fails = fails;
+    }
+  }
+
+  static final class Switch {
+    final String id;
+    final Predicate<Facts> match;
+    final int status;
+    final Map<String, String> headers;
+    final byte[] body;
+
+    Switch(
+        String id, Predicate<Facts> match, int status, Map<String, String> headers, byte[] body) {
+      this.id = id;
+      this.match = match;
+      this.status = status;
+      this.headers = headers;
+      this.body = body;
+    }
+  }
 
   /** The instances that a route allows; {@code failingRule} is empty if others may stand in. */
-  record Side(Predicate<Map<String, String>> to, double weight, String failingRule) {
+  static final class Side {
+    final Predicate<Map<String, String>> to;
+    final double weight;
+    final String failingRule;
+
+    Side(Predicate<Map<String, String>> to, double weight, String failingRule) {
+      this.to = to;
+      this.weight = weight;
+      this.failingRule = failingRule;
+    }
+
     static final Side ANYWHERE = new Side(labels -> true, 1, "");
   }
 
-  record Route(Predicate<Facts> match, List<Side> sides, Function<Facts, String> sticky) {}
+  static final class Route {
+    final Predicate<Facts> match;
+    final List<Side> sides;
+    final Function<Facts, String> sticky;
 
-  record Call(Predicate<Facts> match, boolean isNear, Function<Facts, String> hash) {
+    Route(Predicate<Facts> match, List<Side> sides, Function<Facts, String> sticky) {
+      this.match = match;
+      this.sides = sides;
+      this.sticky = sticky;
+    }
+  }
+
+  static final class Call {
+    final Predicate<Facts> match;
+    final boolean isNear;
+    final Function<Facts, String> hash;
+
+    Call(Predicate<Facts> match, boolean isNear, Function<Facts, String> hash) {
+      this.match = match;
+      this.isNear = isNear;
+      this.hash = hash;
+    }
+
     static final Call DEFAULT = new Call(facts -> true, true, facts -> null);
   }
 
@@ -78,10 +151,10 @@ final class Rules {
 
   /** Returns the side of the first route that matches. */
   Side side(Facts facts, DoubleSupplier random) {
-    Route route = first(routes, Route::match, facts, null);
+    Route route = first(routes, one -> one.match, facts, null);
     return route == null
         ? Side.ANYWHERE
-        : byWeight(route.sides, Side::weight, point(route.sticky, facts, "", random));
+        : byWeight(route.sides, one -> one.weight, point(route.sticky, facts, "", random));
   }
 
   static <T> T first(List<T> rules, Function<T, Predicate<Facts>> match, Facts facts, T otherwise) {

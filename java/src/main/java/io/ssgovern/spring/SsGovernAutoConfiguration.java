@@ -1,16 +1,17 @@
 package io.ssgovern.spring;
 
+import java.util.Arrays;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
-import java.util.Objects;
-import javax.net.ssl.SSLContext;
-import org.springframework.beans.factory.ObjectProvider;
+import java.util.TreeSet;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
-import org.springframework.boot.context.properties.EnableConfigurationProperties;
-import org.springframework.boot.ssl.SslBundles;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
+import org.springframework.cloud.client.serviceregistry.Registration;
+import org.springframework.cloud.client.serviceregistry.ServiceRegistry;
 import org.springframework.cloud.loadbalancer.annotation.LoadBalancerClients;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
@@ -23,22 +24,32 @@ import org.springframework.core.task.TaskDecorator;
 @AutoConfiguration(
     beforeName = {
       "org.springframework.cloud.client.CommonsClientAutoConfiguration",
-      "org.springframework.cloud.client.ReactiveCommonsClientAutoConfiguration"
+      "org.springframework.cloud.client.ReactiveCommonsClientAutoConfiguration",
+      "org.springframework.cloud.client.serviceregistry.ServiceRegistryAutoConfiguration"
+    },
+    afterName = {
+      "com.alibaba.cloud.nacos.registry.NacosServiceRegistryAutoConfiguration",
+      "org.springframework.cloud.netflix.eureka.EurekaClientAutoConfiguration",
+      "org.springframework.cloud.consul.serviceregistry"
+          + ".ConsulAutoServiceRegistrationAutoConfiguration",
+      "org.springframework.cloud.zookeeper.serviceregistry"
+          + ".ZookeeperAutoServiceRegistrationAutoConfiguration"
     })
 @ConditionalOnDiscoveryEnabled
 @ConditionalOnProperty(name = "ssgovern.enabled", matchIfMissing = true)
-@EnableConfigurationProperties(SsGovernProperties.class)
 @LoadBalancerClients(defaultConfiguration = Balancer.PerService.class)
 @Import(LibraryHooks.class)
 public class SsGovernAutoConfiguration {
+  /** Bound here, because Boot 2 and 3 have no annotation for a constructor in common. */
   @Bean
-  Nodes ssGovernNodes(
-      SsGovernProperties settings, Environment environment, ObjectProvider<SslBundles> bundles) {
-    String bundle = Facts.present(settings.sslBundle());
-    SSLContext tls =
-        bundle == null ? null : bundles.getObject().getBundle(bundle).createSslContext();
-    String token = or(settings.token(), environment, "SS_GOVERN_TOKEN");
-    return new Nodes(settings.server(), settings.namespace(), token, tls);
+  SsGovernProperties ssGovernProperties(Environment environment) {
+    return Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
+  }
+
+  @Bean
+  Nodes ssGovernNodes(SsGovernProperties settings, ApplicationContext context) {
+    String token = or(settings.token(), context.getEnvironment(), "SS_GOVERN_TOKEN");
+    return new Nodes(settings.server(), settings.namespace(), token, Tls.of(settings, context));
   }
 
   @Bean
@@ -50,7 +61,13 @@ public class SsGovernAutoConfiguration {
     labels.compute("zone", (name, old) -> settings.zone().isEmpty() ? old : settings.zone());
     labels.values().removeIf(String::isEmpty);
     String service = or(settings.service(), environment, "spring.application.name");
-    return new Follower(nodes, settings.group(), new Target.Caller(service, Map.copyOf(labels)));
+    String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
+    List<Object> scope =
+        Arrays.asList(
+            new TreeSet<>(settings.server()), settings.namespace(), settings.group(), service);
+    DiskCache cache =
+        new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
+    return new Follower(nodes, settings.group(), new Target.Caller(service, labels), cache);
   }
 
   @Bean
@@ -60,9 +77,22 @@ public class SsGovernAutoConfiguration {
     return new Registrar(context, settings, nodes, follower);
   }
 
+  /** An old starter that is still there keeps its beans, because two would fail an injection. */
   @Bean
-  Discovery ssGovernDiscoveryClient(SsGovernProperties settings, Nodes nodes, Follower follower) {
-    return new Discovery(nodes, settings.group(), follower);
+  @ConditionalOnMissingBean
+  Registration ssGovernRegistration(Registrar registrar) {
+    return registrar.instance;
+  }
+
+  @Bean
+  @ConditionalOnMissingBean(ServiceRegistry.class)
+  ServiceRegistry<Registration> ssGovernServiceRegistry(Registrar registrar) {
+    return new OwnRegistry(registrar);
+  }
+
+  @Bean
+  Discovery ssGovernDiscoveryClient(Follower follower) {
+    return new Discovery(follower);
   }
 
   @Bean
@@ -79,7 +109,7 @@ public class SsGovernAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   TaskDecorator ssGovernTaskDecorator() {
-    return AsyncLanes::decorate;
+    return ExecutorLanes::decorate;
   }
 
   @Bean
@@ -88,11 +118,21 @@ public class SsGovernAutoConfiguration {
   }
 
   @Bean
-  Heartbeats ssGovernHeartbeats(ApplicationContext context, Discovery discovery) {
-    return new Heartbeats(context, discovery);
+  static ExecutorLanes ssGovernExecutorLanes() {
+    return new ExecutorLanes();
+  }
+
+  @Bean
+  static BreakerLanes ssGovernBreakerLanes() {
+    return new BreakerLanes();
+  }
+
+  @Bean
+  Heartbeats ssGovernHeartbeats(ApplicationContext context, Follower follower) {
+    return new Heartbeats(context, follower);
   }
 
   private static String or(String own, Environment environment, String property) {
-    return Objects.requireNonNullElse(own, environment.getProperty(property, ""));
+    return own == null ? environment.getProperty(property, "") : own;
   }
 }

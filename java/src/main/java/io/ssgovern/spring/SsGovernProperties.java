@@ -6,48 +6,192 @@ import java.util.Map;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 
-/**
- * The settings under {@code ssgovern}.
- *
- * @param enabled Whether the starter is on.
- * @param server The HTTP ports of some nodes, each as host:port or as a URL.
- * @param token The token, where access is controlled. Defaults to SS_GOVERN_TOKEN.
- * @param sslBundle The SSL bundle for nodes with TLS.
- * @param namespace The namespace of this service and of those that it calls.
- * @param group The group of this service and of those that it calls.
- * @param service The name of this service. Defaults to spring.application.name.
- * @param register Whether to register this process.
- * @param host The address for callers. Defaults to the one from which nodes are reached.
- * @param port The port for callers. Defaults to that of the web server.
- * @param version The version that routes select on. Defaults to spring.application.version.
- * @param zone The zone of this process.
- * @param weight The share of calls, relative to the other instances.
- * @param metadata Labels, such as lane.
- * @param ttl How long the instance outlives a process that has died.
- * @param drainTimeout How long a shutdown waits for callers to confirm.
- * @param drainPause How long the process keeps serving after that.
- * @param trustLane Whether a request may name its own lane. Turn it off at the edge.
- */
+/** The settings under {@code ssgovern}. */
 @ConfigurationProperties("ssgovern")
-public record SsGovernProperties(
-    @DefaultValue("true") boolean enabled,
-    @DefaultValue("127.0.0.1:7421") List<String> server,
-    String token,
-    String sslBundle,
-    @DefaultValue("default") String namespace,
-    @DefaultValue("default") String group,
-    String service,
-    @DefaultValue("true") boolean register,
-    String host,
-    Integer port,
-    String version,
-    @DefaultValue("") String zone,
-    @DefaultValue("100") double weight,
-    @DefaultValue Map<String, String> metadata,
-    @DefaultValue("15s") Duration ttl,
-    @DefaultValue("15s") Duration drainTimeout,
-    @DefaultValue("1s") Duration drainPause,
-    @DefaultValue("true") boolean trustLane) {
+public final class SsGovernProperties {
+  /** Whether the starter is on. */
+  private final boolean enabled;
+
+  /** The HTTP ports of some nodes, each as host:port or as a URL. */
+  private final List<String> server;
+
+  /** The token, where access is controlled. Defaults to SS_GOVERN_TOKEN. */
+  private final String token;
+
+  /** The SSL bundle for nodes with TLS. */
+  private final String sslBundle;
+
+  /** The namespace of this service and of those that it calls. */
+  private final String namespace;
+
+  /** The group of this service and of those that it calls. */
+  private final String group;
+
+  /** The name of this service. Defaults to spring.application.name. */
+  private final String service;
+
+  /** Whether to register this process. */
+  private final boolean register;
+
+  /** The address for callers. Defaults to the one from which nodes are reached. */
+  private final String host;
+
+  /** The port for callers. Defaults to that of the web server. */
+  private final Integer port;
+
+  /** The version that routes select on. Defaults to spring.application.version. */
+  private final String version;
+
+  /** The zone of this process. */
+  private final String zone;
+
+  /** The share of calls, relative to the other instances. */
+  private final double weight;
+
+  /** Labels, such as lane. */
+  private final Map<String, String> metadata;
+
+  /** How long the instance outlives a process that has died. */
+  private final Duration ttl;
+
+  /** How long a shutdown waits for callers to confirm. */
+  private final Duration drainTimeout;
+
+  /** How long the process keeps serving after that. */
+  private final Duration drainPause;
+
+  /** Whether a request may name its own lane. Turn it off at the edge. */
+  private final boolean trustLane;
+
+  /** A PEM file with the nodes' certificate authority, instead of an SSL bundle. */
+  private final String tlsCa;
+
+  /** Where instances and rules are kept for a start without nodes. Empty for nowhere. */
+  private final String cacheDir;
+
+  /** Called by Spring's Binder. */
+  public SsGovernProperties(
+      @DefaultValue("true") boolean enabled,
+      @DefaultValue("127.0.0.1:7421") List<String> server,
+      String token,
+      String sslBundle,
+      @DefaultValue("default") String namespace,
+      @DefaultValue("default") String group,
+      String service,
+      @DefaultValue("true") boolean register,
+      String host,
+      Integer port,
+      String version,
+      @DefaultValue("") String zone,
+      @DefaultValue("100") double weight,
+      @DefaultValue Map<String, String> metadata,
+      @DefaultValue("15s") Duration ttl,
+      @DefaultValue("15s") Duration drainTimeout,
+      @DefaultValue("1s") Duration drainPause,
+      @DefaultValue("true") boolean trustLane,
+      String tlsCa,
+      String cacheDir) {
+    this.enabled = enabled;
+    this.server = server;
+    this.token = token;
+    this.sslBundle = sslBundle;
+    this.namespace = namespace;
+    this.group = group;
+    this.service = service;
+    this.register = register;
+    this.host = host;
+    this.port = port;
+    this.version = version;
+    this.zone = zone;
+    this.weight = weight;
+    this.metadata = metadata;
+    this.ttl = ttl;
+    this.drainTimeout = drainTimeout;
+    this.drainPause = drainPause;
+    this.trustLane = trustLane;
+    this.tlsCa = tlsCa;
+    this.cacheDir = cacheDir;
+  }
+
+  public boolean enabled() {
+    return enabled;
+  }
+
+  public List<String> server() {
+    return server;
+  }
+
+  public String token() {
+    return token;
+  }
+
+  public String sslBundle() {
+    return sslBundle;
+  }
+
+  public String namespace() {
+    return namespace;
+  }
+
+  public String group() {
+    return group;
+  }
+
+  public String service() {
+    return service;
+  }
+
+  public boolean register() {
+    return register;
+  }
+
+  public String host() {
+    return host;
+  }
+
+  public Integer port() {
+    return port;
+  }
+
+  public String version() {
+    return version;
+  }
+
+  public String zone() {
+    return zone;
+  }
+
+  public double weight() {
+    return weight;
+  }
+
+  public Map<String, String> metadata() {
+    return metadata;
+  }
+
+  public Duration ttl() {
+    return ttl;
+  }
+
+  public Duration drainTimeout() {
+    return drainTimeout;
+  }
+
+  public Duration drainPause() {
+    return drainPause;
+  }
+
+  public boolean trustLane() {
+    return trustLane;
+  }
+
+  String tlsCa() {
+    return tlsCa;
+  }
+
+  String cacheDir() {
+    return cacheDir;
+  }
 
   /** Leaves out the token. */
   @Override

@@ -3,13 +3,14 @@ package io.ssgovern.spring;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
-import java.io.OutputStream;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.util.Collections;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
+import org.springframework.util.StreamUtils;
 
 /**
  * Serves the answers of switches on loopback, from the first switched call on.
@@ -24,12 +25,13 @@ final class SwitchAnswers implements AutoCloseable {
   private HttpServer server;
 
   Endpoint endpointOf(String service, Rules.Switch thrown) {
-    String key = Facts.quote(thrown.id(), "");
+    String key = Facts.quote(thrown.id, "");
     answers.put(key, thrown);
     InetSocketAddress address = address();
     String host = address.getAddress().getHostAddress();
-    Target.Instance here = new Target.Instance(key, host, address.getPort(), 1, true, "", Map.of());
-    return new Endpoint(service, here, Map.of(HEADER, key));
+    Target.Instance here =
+        new Target.Instance(key, host, address.getPort(), 1, true, "", Collections.emptyMap());
+    return new Endpoint(service, here, Collections.singletonMap(HEADER, key));
   }
 
   private synchronized InetSocketAddress address() {
@@ -50,20 +52,22 @@ final class SwitchAnswers implements AutoCloseable {
   }
 
   private void answer(HttpExchange exchange) throws IOException {
-    try (exchange) {
-      exchange.getRequestBody().transferTo(OutputStream.nullOutputStream());
+    try {
+      StreamUtils.drain(exchange.getRequestBody());
       Rules.Switch answer =
           answers.get(String.valueOf(exchange.getRequestHeaders().getFirst(HEADER)));
       if (answer == null) {
         exchange.sendResponseHeaders(503, -1);
         return;
       }
-      answer.headers().forEach(exchange.getResponseHeaders()::set);
-      boolean hasBody = answer.body().length > 0 && !"HEAD".equals(exchange.getRequestMethod());
-      exchange.sendResponseHeaders(answer.status(), hasBody ? answer.body().length : -1);
+      answer.headers.forEach(exchange.getResponseHeaders()::set);
+      boolean hasBody = answer.body.length > 0 && !"HEAD".equals(exchange.getRequestMethod());
+      exchange.sendResponseHeaders(answer.status, hasBody ? answer.body.length : -1);
       if (hasBody) {
-        exchange.getResponseBody().write(answer.body());
+        exchange.getResponseBody().write(answer.body);
       }
+    } finally {
+      exchange.close();
     }
   }
 

@@ -6,8 +6,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.List;
-import java.util.Map;
+import java.util.Arrays;
+import java.util.Collections;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -18,7 +18,7 @@ class InputTest {
   @Test
   void anyTextSurvivesJson() {
     String text = "a\"b\\c\n\0é😀/";
-    assertEquals(text, Json.parse(Json.write(Map.of("k", text))).text("k"));
+    assertEquals(text, Json.parse(Json.write(Json.object("k", text))).text("k"));
     assertEquals("\n/A", Json.parse(" { \"k\" : \"\\n\\/\\u0041\" } ").text("k"));
   }
 
@@ -33,30 +33,32 @@ class InputTest {
   void ruleWithAnUnknownConditionIsSkippedWholeAndReported() {
     String route = "{'routes':[{'id':'r#1','match':{'values':{'body:x':['1']}},'split':[]}]}";
     Rules rules = new Rules(Json.parse(route.replace('\'', '"')), 0);
-    assertEquals(List.of(), rules.routes);
-    assertEquals(List.of("skipped r#1: the key body:x needs a newer starter"), rules.faults);
+    assertEquals(Collections.emptyList(), rules.routes);
+    assertEquals(Arrays.asList("skipped r#1: the key body:x needs a newer starter"), rules.faults);
   }
 
   @Test
   void headersThatServersDecodeAsLatin1AreReadAsUtf8() {
     String sent = new String("张三".getBytes(StandardCharsets.UTF_8), StandardCharsets.ISO_8859_1);
-    Facts.Message request = new Facts.Message("", "", "", "", name -> List.of(sent, "b"));
+    Facts.Message request = new Facts.Message("", "", "", "", name -> Arrays.asList(sent, "b"));
     assertEquals("张三,b", request.header("x-user"));
   }
 
   @Test
   void longBaggageLosesMembersAndKeepsTheLane() {
-    CallContext context = new CallContext("gray", "a=1,b=" + "x".repeat(8180), true);
+    CallContext context =
+        new CallContext("gray", "a=1,b=" + String.join("", Collections.nCopies(8180, "x")), true);
     assertEquals("ssg.lane=gray,a=1", context.baggageWith(null));
   }
 
   @Test
   void unusableSettingsAreNamedWithoutTheToken() {
     assertThrows(
-        IllegalArgumentException.class, () -> new Nodes(List.of("ftp://a"), "n", "", null));
+        IllegalArgumentException.class, () -> new Nodes(Arrays.asList("ftp://a"), "n", "", null));
     Exception error =
         assertThrows(
-            IllegalArgumentException.class, () -> new Nodes(List.of("a"), "n", "ssg_1\n2", null));
+            IllegalArgumentException.class,
+            () -> new Nodes(Arrays.asList("a"), "n", "ssg_1\n2", null));
     assertFalse(error.getMessage().contains("ssg_1"));
   }
 

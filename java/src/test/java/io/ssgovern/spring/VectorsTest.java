@@ -5,11 +5,15 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
-import java.nio.file.Path;
+import java.nio.file.Paths;
+import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.function.DoubleSupplier;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
@@ -18,7 +22,9 @@ import org.junit.jupiter.api.TestFactory;
 /** The starter decides as the SDK's core does; tests/call_vectors.py describes the file. */
 class VectorsTest {
   private static Json vectors() throws IOException {
-    return Json.parse(Files.readString(Path.of("../tests/vectors/calls.json")));
+    return Json.parse(
+        new String(
+            Files.readAllBytes(Paths.get("../tests/vectors/calls.json")), StandardCharsets.UTF_8));
   }
 
   @Test
@@ -26,7 +32,7 @@ class VectorsTest {
     List<List<Json>> rows = vectors().get("sticky_points").list(row -> row.list(each -> each));
     assertFalse(rows.isEmpty());
     for (List<Json> row : rows) {
-      assertEquals(row.get(2).value(), Sticky.point(row.get(1).text(), row.get(0).text()));
+      assertEquals(row.get(2).value, Sticky.point(row.get(1).text(), row.get(0).text()));
     }
   }
 
@@ -40,7 +46,7 @@ class VectorsTest {
 
   private static void play(Json scene) {
     Target first = new Target(scene.get("service"), 0);
-    assertEquals(List.of(), first.rules.faults);
+    assertEquals(Collections.emptyList(), first.rules.faults);
     Target.Caller caller =
         new Target.Caller(scene.text("caller"), scene.get("labels").map(Json::text));
     for (Json each : scene.get("cases").list(one -> one)) {
@@ -56,32 +62,33 @@ class VectorsTest {
 
   private static void check(Json vector, Target.Decision decision) {
     Json expected = vector.get("expected");
-    String name = vector.toString().replace("Json[value=", "[");
-    assertEquals(expected.text("lane"), decision.lane(), name);
-    Target.Refusal refusal = decision.refusal();
+    String name = Json.write(vector);
+    assertEquals(expected.text("lane"), decision.lane, name);
+    Target.Refusal refusal = decision.refusal;
     if (!expected.get("refusal").isNull()) {
-      assertEquals(expected.text("refusal"), refusal == null ? null : refusal.kind(), name);
-      assertEquals(expected.text("rule"), refusal.rule(), name);
-      Double status = refusal.answer() == null ? null : Double.valueOf(refusal.answer().status());
-      assertEquals(expected.get("status").value(), status, name);
+      assertEquals(expected.text("refusal"), refusal == null ? null : refusal.kind, name);
+      assertEquals(expected.text("rule"), refusal.rule, name);
+      Double status = refusal.answer == null ? null : Double.valueOf(refusal.answer.status);
+      assertEquals(expected.get("status").value, status, name);
       return;
     }
     assertNull(refusal, name);
-    List<Target.Instance> allowed = decision.instances();
-    List<String> ids = allowed.stream().map(Target.Instance::id).sorted().toList();
+    List<Target.Instance> allowed = decision.instances;
+    List<String> ids = allowed.stream().map(one -> one.id).sorted().collect(Collectors.toList());
     assertEquals(expected.get("instances").list(Json::text), ids, name);
-    String chosen = Rules.byWeight(allowed, Target.Instance::weight, vector.number("random")).id();
+    String chosen = Rules.byWeight(allowed, one -> one.weight, vector.number("random")).id;
     assertEquals(expected.text("chosen"), chosen, name);
-    assertEquals(expected.get("headers").map(Json::text), decision.headers(), name);
+    assertEquals(expected.get("headers").map(Json::text), decision.headers, name);
   }
 
   private static Facts.Message message(Json request) {
-    Map<String, List<String>> headers = request.get("headers").map(each -> List.of(each.text()));
+    Map<String, List<String>> headers =
+        request.get("headers").map(each -> Arrays.asList(each.text()));
     return new Facts.Message(
         request.text("method"),
         request.text("path"),
         request.text("query"),
         request.text("ip"),
-        name -> headers.getOrDefault(name, List.of()));
+        name -> headers.getOrDefault(name, Collections.emptyList()));
   }
 }
