@@ -1,0 +1,40 @@
+package io.ssgovern.spring;
+
+import jakarta.servlet.Filter;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletRequest;
+import java.io.IOException;
+import java.util.Collections;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.core.annotation.Order;
+
+/** Reads the lane of a servlet request. */
+@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+@Order(ServerHook.EARLY)
+final class ServletHook extends ServerHook implements Filter {
+  ServletHook(Follower follower, SsGovernProperties settings) {
+    super(follower, settings);
+  }
+
+  @Override
+  public void doFilter(ServletRequest plain, ServletResponse response, FilterChain chain)
+      throws ServletException, IOException {
+    HttpServletRequest request = (HttpServletRequest) plain;
+    Facts.Message message =
+        new Facts.Message(
+            request.getMethod(),
+            Facts.unquote(request.getRequestURI()),
+            request.getQueryString(),
+            request.getRemoteAddr(),
+            name -> Collections.list(request.getHeaders(name)));
+    CallContext before = Lanes.swap(CallableLanes.follow(request, admit(message)));
+    try {
+      chain.doFilter(request, response);
+    } finally {
+      Lanes.swap(before);
+    }
+  }
+}

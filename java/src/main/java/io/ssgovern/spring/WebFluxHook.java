@@ -1,0 +1,34 @@
+package io.ssgovern.spring;
+
+import java.net.InetSocketAddress;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.core.annotation.Order;
+import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.web.server.ServerWebExchange;
+import org.springframework.web.server.WebFilter;
+import org.springframework.web.server.WebFilterChain;
+import reactor.core.publisher.Mono;
+
+/** Reads the lane of a reactive request. */
+@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
+@Order(ServerHook.EARLY)
+final class WebFluxHook extends ServerHook implements WebFilter {
+  WebFluxHook(Follower follower, SsGovernProperties settings) {
+    super(follower, settings);
+  }
+
+  @Override
+  public Mono<Void> filter(ServerWebExchange exchange, WebFilterChain chain) {
+    ServerHttpRequest request = exchange.getRequest();
+    InetSocketAddress peer = request.getRemoteAddress();
+    Facts.Message message =
+        new Facts.Message(
+            request.getMethod() == null ? "" : request.getMethod().name(),
+            request.getURI().getPath(),
+            request.getURI().getRawQuery(),
+            peer == null ? "" : peer.getHostString(),
+            name -> Balancer.valuesOf(request.getHeaders(), name));
+    CallContext context = admit(message);
+    return chain.filter(exchange).contextWrite(each -> each.put(CallContext.class, context));
+  }
+}
