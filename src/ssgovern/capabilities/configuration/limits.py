@@ -35,6 +35,9 @@ CONFIG_LABEL_VALUE_BYTES_MAX = 4096
 CONFIG_COMMENT_BYTES_MAX = 4 << 10
 """Size of a comment or a description."""
 CONFIG_LABELS_MAX = 32
+CONFIG_DUMP_BYTES_MAX = 256 << 20
+"""A MySQL dump is read whole."""
+
 CONFIG_ZIP_FILES_MAX = 50_000
 CONFIG_ZIP_DIRECTORY_BYTES_MAX = 8 << 20
 """Size of a zip file's central directory, which is loaded into memory whole."""

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import IO
 
 import click
 
@@ -18,6 +19,7 @@ from ssgovern.capabilities.configuration.commands.sync import (
     secret_option,
 )
 from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
+from ssgovern.capabilities.configuration.content.dumps import PUBLIC, Dump, is_dump
 from ssgovern.capabilities.configuration.content.layouts import Packed
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (
@@ -263,6 +265,7 @@ _NACOS_GROUP_HINT = (
 _IMPORT_HELP = """\b
 Examples:
   ss-govern config import nacos_config_export.zip -n prod --dry-run
+  ss-govern config import nacos_mysql_dump.sql --tenant public -g default
   ss-govern config import apollo_config_export.zip --from apollo --env PRO -n prod
   ss-govern config import shop.zip -n prod --secret 'db-*.yaml' --secret 'cipher-*'
 Nacos groups are kept. Each Apollo application becomes a group, and each non-default cluster a
@@ -280,6 +283,7 @@ description and labels that the archive does not state. Skipped files are named.
     help="Layout of the archive.  [default: detected]",
 )
 @click.option("--env", "environment", default="", help="The Apollo environment to import.")
+@click.option("--tenant", default="", metavar="ID", help="The Nacos namespace to read from a dump.")
 @click.option(
     "--folder",
     default="",
@@ -297,6 +301,7 @@ async def import_items(
     file: Path,
     layout: str | None,
     environment: str,
+    tenant: str,
     folder: str,
     secrets: tuple[str, ...],
     invalid_as_text: bool,
@@ -304,9 +309,13 @@ async def import_items(
     dry_run: bool,
     comment: str,
 ) -> int:
-    """Import the items in the zip FILE, showing each diff first. Other items stay."""
+    """Import the items in FILE, showing each diff first. Other items stay.
+
+    FILE is a zip file, or a MySQL dump of Nacos's table config_info, which is parsed and never run.
+    """
     with file.open("rb") as opened:
-        archive = Archive(opened, ArchiveOptions(layout or "", environment, encoding, folder))
+        options = ArchiveOptions(layout or "", environment, encoding, folder)
+        archive = _opened(opened, file.name, options, tenant, target.namespace)
         listing = archive.listing
         check_patterns([each.name for each in listing.items], secrets)
         async with connected(target) as registry:
@@ -330,13 +339,37 @@ async def import_items(
             return await _make(sync, plan.wanted, list(listing.left_out))
 
 
+def _opened(
+    file: IO[bytes], name: str, options: ArchiveOptions, tenant: str, namespace: str
+) -> Archive | Dump:
+    if not is_dump(file, name):
+        if tenant:
+            raise InvalidArgumentError("only a MySQL dump has tenants", field="tenant")
+        return Archive(file, options)
+    if options.layout == "apollo" or options.environment or options.folder:
+        raise InvalidArgumentError(
+            "this is not a zip file, so --from apollo, --env and --folder do not apply",
+            field="FILE",
+        )
+    dump = Dump(file, options.encoding, tenant)
+    show_form(name, dump.form)
+    if dump.tenant not in (PUBLIC, namespace):
+        asked = visible(dump.tenant)
+        click.echo(
+            f"importing into {namespace}; Nacos clients that ask for the namespace {asked} find"
+            f" these items only with -n {asked}",
+            err=True,
+        )
+    return dump
+
+
 class _ImportPlan:
     """Checks the items of an archive, and collects their desired states or their faults."""
 
     def __init__(
         self,
         configuration: Configuration,
-        archive: Archive,
+        archive: Archive | Dump,
         secrets: Sequence[str],
         *,
         invalid_as_text: bool,

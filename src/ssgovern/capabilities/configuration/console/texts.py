@@ -14,6 +14,8 @@ _REASONS_IN_CHINESE = {
     "not_apollo": "名称不是 APPLICATION+CLUSTER+NAMESPACE",
     "environment": "其他环境",
     "cipher": "Nacos 导出时已将其解密；请用 ss-govern config import --secret 'cipher-*' 导入",
+    "encrypted": "Nacos 加密存储了它；请在 Nacos 控制台导出",
+    "tenant": "Nacos 的另一个命名空间；用 --tenant 选择",
     "secret": "密文；可用 ss-govern config copy 复制",
     "no_right": "密文；读取它需要 config-read-secret 权限",
     "trial": "其灰度版本；当前版本已包含",

@@ -115,7 +115,7 @@ def list_nacos(
     for path in paths:
         below = path.removeprefix(top)
         if about := listed.pop(_comparable(below), None):
-            found.items.append(_described(path, about))
+            found.items.append(described(path, about))
         elif below in (METADATA, _METADATA_V1):
             continue
         elif note := noise_in(below):
@@ -164,7 +164,8 @@ def _fields_of(tree: Any) -> dict[str, str]:
     }
 
 
-def _described(path: str, about: Mapping[str, str]) -> Packed:
+def described(path: str, about: Mapping[str, str]) -> Packed:
+    """Return an item with the fields of a metadata entry."""
     type_ = about.get("type", "").lower().replace("html", "text").replace("yml", "yaml")
     # Nodes reject tabs and other unprintable characters, which Nacos accepts.
     text = about.get("desc", "").replace("\r\n", "\n")

@@ -14,6 +14,8 @@ REASONS = {
     "not_apollo": "not named APPLICATION+CLUSTER+NAMESPACE",
     "environment": "another environment",
     "cipher": "Nacos exports it decrypted; ss-govern config import --secret 'cipher-*' imports it",
+    "encrypted": "Nacos stores it encrypted; export it in the Nacos console",
+    "tenant": "another namespace of Nacos; --tenant chooses it",
     "secret": "secret; ss-govern config copy copies secrets",
     "no_right": "secret; reading it requires the right config-read-secret",
     "trial": "its version on trial; the present version is included",

@@ -149,7 +149,7 @@ class Archive:
         if item.name.startswith("cipher-") and not (secret or self._is_apollo):
             self.listing.leave_out(item.path, "cipher")
             return None
-        with _naming(item.path):
+        with naming(item.path):
             content, form = self._content(item)
             check_size(content)
         if is_blank(content) and not item.may_be_empty:
@@ -184,7 +184,7 @@ class Archive:
         return text.encode(), form
 
     def _text(self, path: str) -> str:
-        with _naming(path):
+        with naming(path):
             return self._saved(path).text
 
     def _saved(self, path: str) -> SavedFile:
@@ -219,7 +219,8 @@ class Archive:
 
 
 @contextmanager
-def _naming(path: str) -> Iterator[None]:
+def naming(path: str) -> Iterator[None]:
+    """Put a path in front of the errors of a block."""
     try:
         yield
     except (InvalidArgumentError, LimitExceededError) as error:
