@@ -147,7 +147,7 @@ def test_an_import_beyond_a_documents_limits_names_the_rest() -> None:
     rules = [{"resource": f"/{n}/*.png", "count": 5} for n in numbers]
     found = convert(sentinel.carry_over, {"file": json.dumps(rules)}, "orders")
     assert len(check_text(found.text).document.rules) == limits.RULE_REGEXES_MAX
-    assert ["regular expressions" in note for note in found.notes[1:]] == [True, True]
+    assert ["regular expressions" in note for note in found.notes[2:]] == [True, True]
 
 
 def test_istios_rule_for_an_internet_host_is_left_out() -> None:

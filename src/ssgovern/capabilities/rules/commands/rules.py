@@ -18,8 +18,7 @@ from ssgovern.capabilities.rules.commands.files import read_documents, read_text
 from ssgovern.capabilities.rules.explaining import Explanation, explain, request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry, explain_forwarding
 from ssgovern.capabilities.rules.importers.conversion import convert
-from ssgovern.capabilities.rules.java.checking import left_out
-from ssgovern.capabilities.rules.java.sentinel import special_resources
+from ssgovern.capabilities.rules.java.checking import java_notes, left_out
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
 from ssgovern.capabilities.rules.language.proxies import gaps_in
@@ -63,14 +62,16 @@ for each_command in (changing.apply, changing.delete, changing.diff, changing.re
 
 @rules.command()
 @changing.paths_argument
-@click.option("--java", is_flag=True, help="List the rules that Sentinel or Dubbo cannot express.")
+@click.option(
+    "--java", is_flag=True, help="List what Java cannot obey, and which items it must read."
+)
 @click.option("--proxy", is_flag=True, help="List what Envoy, or gRPC with xDS, cannot obey.")
 @_json_option
 def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int:
     """Check files and folders of rules, without a server."""
     found = read_documents(paths)
     unshown = left_out((each.checked.document for each in found.values()), time.time())
-    resources = list(special_resources(each.checked.document for each in found.values()))
+    resources = java_notes((each.checked.document for each in found.values()), time.time())
     gaps = list(gaps_in(each.checked.document for each in found.values()))
     documents = [each.checked.document for each in found.values()]
     notes = {each.title: list(doubts_of(each, time.time())) for each in documents}
@@ -107,7 +108,8 @@ def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int
         for note in notes[name.title]:
             click.echo(f"  note: {visible(note)}")
     if java:
-        click.echo("\n".join(visible(str(each)) for each in unshown) or "Java receives every rule.")
+        reasons = "\n".join(visible(str(each)) for each in unshown)
+        click.echo(reasons or "Sentinel and Dubbo can express every rule.")
         for each in resources:
             click.echo(f"note: {visible(each)}")
     elif unshown:

@@ -1,4 +1,4 @@
-"""Converts Sentinel's flow, degrade, parameter, system and authority rules.
+"""Converts Sentinel's flow, degrade, parameter, system, authority and gateway rules.
 
 The input is a JSON list whose entries do not name their type. Sentinel's data sources, its
 dashboard's API and its `getRules` command all use this format. Spring's `/actuator/sentinel` has
@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from typing import Any, NamedTuple
 
+from ssgovern.capabilities.rules.importers import sentinel_gateway
 from ssgovern.capabilities.rules.importers.conversion import (
     Conversion,
     ForeignFields,
@@ -31,6 +32,11 @@ _JAVA_TYPE = re.compile(r"(?:[a-z]\w*\.){2,}[A-Z][\w$]*")
 _SPRING_WILDCARD = re.compile(r"(\{(?:[^{}]|\{[^{}]*\})*\}|\*\*|\*|\?)")
 _CLOSED = {"concurrency": 0}
 _ORIGIN = "limitApp became 'caller', which only governed callers send, in the header ssg-caller"
+_IN_JAVA = (
+    "a Java application obeys these rules once its Sentinel data sources read the group"
+    " SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway"
+    " APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java"
+)
 
 
 class _Resource(NamedTuple):
@@ -52,11 +58,14 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
     ]
     if not any(ForeignFields(each).has("resource", *_SYSTEM) for each in rules):
         return
+    conversion.remark(_IN_JAVA)
     # `--service` may rename one app, but must not merge several.
     renames = conversion.service and len({str(e["app"]) for e in rules if e.get("app")}) == 1
     apps = [conversion.service if renames else e.get("app") or conversion.service for e in rules]
     rules = [each | {"app": app} for each, app in zip(rules, apps, strict=True)]
     for number, rule in enumerate(rules, 1):
+        if "apiName" in rule:
+            continue
         fields = ForeignFields(rule)
         name = rule.get("resource") or ("system" if fields.has(*_SYSTEM) else "no resource")
         with conversion.converting(f"rule {number} ({name})", fields):
@@ -78,12 +87,10 @@ def _convert(fields: ForeignFields, rules: list[Plain], conversion: Conversion) 
         raise NotCarriedError("it names no app: pass --service")
     if fields.has(*_SYSTEM):
         _system(fields, app, conversion)
-    elif fields.has("resourceMode", "intervalSec"):
-        raise NotCarriedError(
-            "it limits a route of Spring Cloud Gateway, whose paths are not in it"
-        )
     elif not fields.text("resource").strip() or fields.number("count") < 0:
         raise NotCarriedError("Sentinel ignores a rule without a resource or with a negative count")
+    elif fields.has("resourceMode", "intervalSec", "paramItem", "burst", "maxQueueingTimeoutMs"):
+        sentinel_gateway.convert_flow(fields, app, rules, conversion)
     elif fields.has("timeWindow"):
         _degrade(fields, _resource(fields, app, conversion), conversion)
     elif fields.has("count"):
@@ -113,7 +120,10 @@ def _resource(fields: ForeignFields, app: str, conversion: Conversion) -> _Resou
         return _Resource(name, app, {"rpc": f"{dubbo[1]}/{dubbo[2] or '*'}" if dubbo else name})
     if re.search(r"[\s*?:/()]", name):
         raise NotCarriedError("its resource is no path, RPC method or plain name: write it by hand")
-    conversion.note(f'it applies to the code that {app} puts under ssgovern.guard("{name}")')
+    conversion.note(
+        f'it applies to the resource "{name}" of {app}: a route id or @SentinelResource in Java,'
+        f' ssgovern.guard("{name}") in Python'
+    )
     return _Resource(name, name, {"caller": exactly(app)}, "caller")
 
 

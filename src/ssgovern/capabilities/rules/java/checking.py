@@ -1,4 +1,4 @@
-"""Lists the rules that Sentinel and Dubbo do not receive, with the reasons."""
+"""Lists the rules that Sentinel and Dubbo do not receive, and what Java needs for the others."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.java import dubbo, sentinel
+from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
+    BreakerRule,
+    LimitRule,
     Rule,
     RuleDocument,
     RuleSet,
 )
+from ssgovern.capabilities.rules.language.proxies import POLLER_GAPS
 
 
 class LeftOut(NamedTuple):
@@ -35,12 +38,58 @@ def left_out(documents: Iterable[RuleDocument], now_s: float) -> list[LeftOut]:
     listed = list(documents)
     found: dict[tuple[str, int, str], LeftOut] = {}
     for rules in _rule_sets(listed, now_s):
-        for library, obstacles in (("Sentinel", sentinel.obstacles), ("Dubbo", dubbo.obstacles)):
+        for library, obstacles in (("Sentinel", _sentinel_obstacles), ("Dubbo", dubbo.obstacles)):
             for rule, reason in obstacles(rules):
                 found.setdefault(
                     (rule.document, rule.position, library), LeftOut(rule, library, reason)
                 )
     return [found[place] for place in sorted(found)]
+
+
+def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
+    """Return where a Java application finds each rule, and what the Spring starter leaves out."""
+    listed = list(documents)
+    notes = dict.fromkeys(sentinel.special_resources(listed))
+    for document in listed:
+        if document.kind == "entry":
+            notes[f"{document.title} is for ss-govern's gateway, not Spring Cloud Gateway"] = None
+        for rule in document.rules:
+            alone = RuleSet.of([replace(document, rules=(replace(rule, on=True),))], now_s)
+            if places := "; or ".join(_places(document.service, alone)):
+                notes[f"{rule.id} applies only {places}"] = None
+                if isinstance(rule, LimitRule) and any(":" in key for key in rule.by):
+                    notes[f"{rule.id}: Sentinel passes a request that lacks the key"] = None
+            for gap in POLLER_GAPS:
+                is_sentinels = isinstance(rule, LimitRule | BreakerRule)
+                if not is_sentinels and isinstance(rule, gap.kinds) and gap.is_used(rule):
+                    notes[f"{rule.id}: the Spring starter cannot obey {gap}"] = None
+    return list(notes)
+
+
+def _places(service: str, alone: RuleSet) -> Iterator[str]:
+    """Say which application must read which item for the only limit or breaker of a set."""
+    own = "APPLICATION" if service == EVERY_SERVICE else service
+    for rule, found, _ in sentinel.expressions(alone):
+        if found and isinstance(rule, LimitRule) and rule.at == "callee":
+            yield f"if {own} reads the item {own}-{found.type}-rules"
+        elif found and isinstance(rule, LimitRule | BreakerRule):
+            yield f"in a caller that reads CALLER-{found.type}-rules and guards its resource"
+    if any(each.translation for each in gateway.of_gateway(alone)):
+        items = f"{own}{gateway.FLOWS} and {own}{gateway.API_GROUPS}"
+        yield f"if {own} is a Spring Cloud Gateway that reads {items}"
+    if alone.limits and any(each.translation for each in gateway.of_route(service, alone)):
+        yield f"in a Spring Cloud Gateway that reads GATEWAY{gateway.FLOWS}, to the route id {own}"
+
+
+def _sentinel_obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
+    """Yield the obstacles of an ordinary application, with what a gateway does instead."""
+    plain = {each.rule.id: each.obstacle for each in sentinel.expressions(rules)}
+    for rule, found, obstacle in (*gateway.of_gateway(rules), *gateway.of_route("-", rules)):
+        if rule.id not in plain and obstacle:
+            yield rule, obstacle
+        elif plain.get(rule.id) and found:
+            yield rule, f"{plain.pop(rule.id)} (a Spring Cloud Gateway does receive it)"
+    yield from ((e.rule, e.obstacle) for e in sentinel.expressions(rules) if plain.get(e.rule.id))
 
 
 def _rule_sets(documents: list[RuleDocument], now_s: float) -> Iterator[RuleSet]:

@@ -6,8 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.java import dubbo, sentinel
+from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
+
+_OF_SENTINEL = (*sentinel.SUFFIXES, *gateway.SUFFIXES)
 
 
 class JavaName(NamedTuple):
@@ -22,7 +24,7 @@ class JavaName(NamedTuple):
     @classmethod
     def parse(cls, group: str, name: str) -> JavaName | None:
         """Return the parts of a name, or None if neither library reads rules from it."""
-        suffixes = {sentinel.GROUP: sentinel.SUFFIXES, dubbo.GROUP: dubbo.SUFFIXES}.get(group, ())
+        suffixes = {sentinel.GROUP: _OF_SENTINEL, dubbo.GROUP: dubbo.SUFFIXES}.get(group, ())
         suffix = next((each for each in suffixes if name.endswith(each)), "")
         found = cls(name.removesuffix(suffix), suffix)
         if not (suffix and found.subject):
@@ -44,7 +46,7 @@ class JavaName(NamedTuple):
     @property
     def type(self) -> str:
         """The type of the content."""
-        return "json" if self.suffix in sentinel.SUFFIXES else "yaml"
+        return "json" if self.suffix in _OF_SENTINEL else "yaml"
 
 
 class RuleBook:
@@ -72,6 +74,8 @@ class RuleBook:
             return dubbo.render_overrides(name.subject, rules)
         if name.suffix == dubbo.TAGS:
             return dubbo.render_tags(application, rules)
+        if name.suffix in gateway.SUFFIXES:
+            return gateway.render(name.suffix, application, rules, self._own)
         if self._callees is None:
             self._callees = [sentinel.Callee(*each) for each in sorted(self._own.items())]
         return sentinel.render(application, sentinel.SUFFIXES[name.suffix], rules, self._callees)

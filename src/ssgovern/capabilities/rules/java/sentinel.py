@@ -105,16 +105,13 @@ def render(
     return json.dumps(listed, ensure_ascii=False).encode() if listed else None
 
 
-def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
-    """Yield the limits, switches and breakers of one service that cannot be translated for
-    Sentinel, each with the reason.
-    """
-    found: list[Expression[Any, SentinelRule]] = [
+def expressions(rules: RuleSet) -> list[Expression[Any, SentinelRule]]:
+    """Return the limits, switches and breakers of one service, each translated or with a reason."""
+    return [
         *(express(rule, _at_callee) for rule in rules.limits if rule.at == "callee"),
-        *_for_callers("", rules),
-        *_breakers("", rules),
+        *_for_callers("-", rules),
+        *_breakers("-", rules),
     ]
-    return ((each.rule, each.obstacle) for each in found if each.obstacle)
 
 
 def special_resources(documents: Iterable[RuleDocument]) -> Iterator[str]:

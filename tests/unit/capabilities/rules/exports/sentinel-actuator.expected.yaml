@@ -1,4 +1,5 @@
-# rule 3 (checkout): it applies to the code that web puts under ssgovern.guard("checkout")
+# a Java application obeys these rules once its Sentinel data sources read the group SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java
+# rule 3 (checkout): it applies to the resource "checkout" of web: a route id or @SentinelResource in Java, ssgovern.guard("checkout") in Python
 # a resource with {name} or * now covers every path that fits; in Spring it covers only the route of that name, and no path that a more specific route serves
 # rule 6 (GET:http://localhost:8080/slow): left out: localhost is an address and not a name, so no rule governs it
 # rule 7 (system): not carried over: highestSystemLoad; an adaptive limit protects a process

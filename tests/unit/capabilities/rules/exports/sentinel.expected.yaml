@@ -1,8 +1,9 @@
+# a Java application obeys these rules once its Sentinel data sources read the group SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java
 # a resource with {name} or * now covers every path that fits; in Spring it covers only the route of that name, and no path that a more specific route serves
 # limitApp became 'caller', which only governed callers send, in the header ssg-caller
 # rule 4 (GET:http://stock/items/**): the limit has no warm-up: see balance.warmup in a call rule
 # rule 5 (/search): left out: it depends on another resource (strategy relate or chain)
-# rule 6 (getTemplate): it applies to the code that orders puts under ssgovern.guard("getTemplate")
+# rule 6 (getTemplate): it applies to the resource "getTemplate" of orders: a route id or @SentinelResource in Java, ssgovern.guard("getTemplate") in Python
 # rule 7 (com.shop.Orders:place(java.lang.String)): taken for an RPC that orders serves: correct it if orders makes the call
 # rule 7 (com.shop.Orders:place(java.lang.String)): the breaker is now in each governed caller, and stops no other caller
 # rule 8 (/orders): the breaker is now in each governed caller, and stops no other caller
