@@ -34,6 +34,7 @@ from ssgovern.capabilities.telemetry.ingest.conventions import (
     address_in_url,
     call_of,
 )
+from ssgovern.capabilities.telemetry.ingest.own_ports import calls_own_port
 from ssgovern.capabilities.telemetry.ingest.span_groups import CallTraits, SpanGroup, group_spans
 from ssgovern.capabilities.telemetry.ingest.span_table import SPAN, column_of
 from ssgovern.capabilities.telemetry.peers import EMBEDDED, WAITING
@@ -176,6 +177,9 @@ class _EmitterSpans:
         groups, invalid, corrected = self._grouped(self._encodings)
         self._batch.lose(self._emitter, "spans", "invalid", invalid)
         self._batch.lose(self._emitter, "spans", "clock", corrected)
+        for traits in [each for each in groups if each[0] == CLIENT]:
+            if calls_own_port(call_of(traits[2]), groups[traits][2]):
+                del groups[traits]
         waits = []
         for traits, group in groups.items():
             kind, call = traits[0], call_of(traits[2])

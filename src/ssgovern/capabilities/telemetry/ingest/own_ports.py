@@ -1,0 +1,42 @@
+"""Recognizes the client spans of calls to ss-govern's own ports, which are no work of a service.
+
+Agents trace a registry's client like any other, so its long polls would be the slowest calls of a
+system. The path decides, because programs reach nodes by names and balancers that no node knows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from ssgovern.capabilities.telemetry.ingest.conventions import SpanCall, has_key
+from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
+
+_is_url = has_key("url.full", "http.url")
+_OWN_URL = re.compile(
+    rb"""://[^/?]*(?:
+    # Kubernetes's paths start alike, so only those that it lacks are listed.
+    /api/v1/namespaces/[^/?]+/(?:
+        following/|services\?group=|services/[^/?]+/[^/?]+/instances\b|config/)
+    |/nacos/v[123]/
+    |/eureka/+(?:v2/)?(?:apps|vips|svips)\b
+    |/v1/(?:agent/(?:service|check|self)|(?:catalog|health)/services?\b|status/leader
+        |kv/[^?]*\?.*\b(?:index|recurse)\b)
+    )""",
+    re.VERBOSE,
+).search
+_OWN_METHODS = (
+    "/Request/request",
+    "/BiRequestStream/requestBiStream",
+    "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources",
+)
+
+
+def calls_own_port(call: SpanCall, encodings: Sequence[bytes]) -> bool:
+    """Whether all spans of a group call a registry's API. Reads one span of most other groups."""
+    return call.route in _OWN_METHODS or (not call.is_database and all(map(_is_own, encodings)))
+
+
+def _is_own(encoded: bytes) -> bool:
+    attributes = SpanFieldsView.Span.FromString(encoded).attributes[:]
+    return any(_is_url(each) and _OWN_URL(each) for each in attributes)
