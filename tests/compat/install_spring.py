@@ -10,8 +10,16 @@ from pathlib import Path
 from pages import INSTALLED
 
 ROOT, BUILT = Path(__file__).parents[2], INSTALLED / "spring"
-RELEASES = {"boot3": ("3.5.16", "2025.0.0"), "boot4": ("4.0.1", "2025.1.0")}
-"""The versions of Spring Boot and Spring Cloud that run the same jar."""
+JAVA_8 = INSTALLED / "java8/bin/java"
+RELEASES = {
+    "boot2": "boot=2.7.18 cloud=2021.0.9 gateway=spring-cloud-starter-gateway without=Rest"
+    " alibaba=2021.0.6.1 sentinel=1.8.6 nacos=2.2.0 admin=2.7.16",
+    "boot3": "boot=3.5.16 cloud=2025.0.0 gateway=spring-cloud-starter-gateway-server-webflux"
+    " alibaba=2025.0.0.0 sentinel=1.8.9 nacos=3.0.3 admin=3.5.8",
+    "boot4": "boot=4.0.1 cloud=2025.1.0 gateway=spring-cloud-starter-gateway-server-webflux"
+    " without=Admin",
+}
+"""The releases of Spring that run the same jar, with the properties of spring/pom.xml."""
 
 
 def _maven(folder: Path, *arguments: str) -> None:
@@ -31,10 +39,16 @@ def main() -> None:
     _maven(ROOT / "java", "-Dmaven.test.skip", "install")
     _maven(_copy(ROOT / "examples/spring", "example"), "package")
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
-    for name, (boot, cloud) in RELEASES.items():
-        versions = f"-Dboot={boot}", f"-Dcloud={cloud}", f"-Dstarter={starter}"
+    for name, properties in RELEASES.items():
+        versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]
         folder = _copy(ROOT / "tests/compat/spring", name)
         _maven(folder, *versions, "compile", "dependency:copy-dependencies")
+    if not JAVA_8.exists() and shutil.which("micromamba"):
+        prefix = JAVA_8.parents[1]
+        create = ["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", "openjdk=8"]
+        subprocess.run([*map(str, create)], check=True)
+    if not JAVA_8.exists():
+        print("==> compat: running Spring Boot 2 without Java 8: micromamba not found")
 
 
 if __name__ == "__main__":

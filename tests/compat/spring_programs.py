@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from forked import run_forked
-from install_spring import BUILT
+from install_spring import BUILT, JAVA_8
 from processes import free_port
 from proxies import Site, running_site
 from waiting import wait_until
@@ -21,9 +21,25 @@ from waiting import wait_until
 needs_spring = pytest.mark.skipif(not BUILT.exists(), reason="the Spring starter is not built")
 
 START_S = 400.0
-JAVA = ("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m")
-_WITHOUT = {"Clients": "gateway", "Edge": "tomcat(?!-embed-el)|webmvc|servlet|feign"}
+_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m")
+_SERVLETS = "tomcat(?!-embed-el)|webmvc|servlet|feign"
+_WITHOUT = {"Clients": "gateway", "Edge": _SERVLETS, "Admin": f"{_SERVLETS}|gateway"}
 """The libraries that each probe runs without, which also shows that they are optional."""
+_OPTIONAL = {
+    "actuator": "actuator|boot-health",
+    "admin": "boot-admin",
+    "resilience4j": "resilience4j",
+    "sentinel": "sentinel|alibaba|nacos",
+}
+"""The libraries that a probe has only if its test asks for them."""
+_NEVER = "sentinel-transport-simple-http"
+"""It would listen on every interface."""
+
+
+def route_to_stock(release: str) -> list[str]:
+    """Return the settings of a gateway that forwards everything by the route `stock`."""
+    route = f"spring.cloud.gateway{'' if release == 'boot2' else '.server.webflux'}.routes[0]"
+    return [f"{route}.id=stock", f"{route}.uri=lb://stock", f"{route}.predicates[0]=Path=/**"]
 
 
 class Program:
@@ -63,6 +79,8 @@ class SpringSite:
         self.http_port = free_port()
         site.env["SS_GOVERN_TIMEOUT"] = "60"
         self.programs: list[Program] = []
+        self.token = ""
+        """Of Spring programs, if it differs from that of commands."""
 
     def restart_node(self, *arguments: str) -> None:
         site = self.site
@@ -78,20 +96,30 @@ class SpringSite:
         self.programs.append(Program([*map(str, command)], port, log, self.site.env | env))
         return self.programs[-1]
 
-    def spring(self, command: list[object], *settings: str, **env: str) -> Program:
+    def spring(
+        self, command: list[object], *settings: str, java: str = "java", **env: str
+    ) -> Program:
         port = free_port()
         given = {"server.port": port, "server.address": "127.0.0.1"}
         given |= {"ssgovern.server": f"127.0.0.1:{self.http_port}"}
+        given |= {"ssgovern.token": self.token} if self.token else {}
         given |= dict(each.split("=", 1) for each in settings)
-        return self.start(port, *JAVA, *command, *(f"--{k}={v}" for k, v in given.items()), **env)
+        options = *_JVM, f"-Duser.home={self.site.path}"
+        arguments = (f"--{name}={value}" for name, value in given.items())
+        return self.start(int(given["server.port"]), java, *options, *command, *arguments, **env)
 
-    def probe(self, release: str, main: str, *settings: str) -> Program:
+    def probe(self, release: str, main: str, *settings: str, having: str = "") -> Program:
         target = BUILT / release / "target"
-        jars = [e for e in target.glob("dependency/*") if not re.search(_WITHOUT[main], e.name)]
+        unwanted = [pattern for name, pattern in _OPTIONAL.items() if name not in having.split()]
+        without = re.compile("|".join([_WITHOUT[main], _NEVER, *unwanted]))
+        jars = [each for each in target.glob("dependency/*") if not without.search(each.name)]
         path = ":".join(map(str, [target / "classes", *sorted(jars)]))
         name = f"spring.application.name={main.lower()}"
         quiet = "spring.cloud.inetutils.ignored-interfaces=.*"
-        return self.spring(["-cp", path, f"probe.{main}"], name, quiet, *settings)
+        if main == "Clients" and release != "boot2":
+            settings = ("spring.main.sources=probe.Rest", *settings)
+        java = str(JAVA_8) if release == "boot2" and JAVA_8.exists() else "java"
+        return self.spring(["-cp", path, f"probe.{main}"], name, quiet, *settings, java=java)
 
     def python(self, service: str, *urls: str) -> None:
         """Start a service with one instance in the lane `gray`, and one in none."""

@@ -1,4 +1,4 @@
-"""Every HTTP client of Spring under the starter, with Boot 3 and 4, and with nodes that fail."""
+"""Every HTTP client of Spring under the starter, with Boot 2, 3 and 4, and with nodes that fail."""
 
 from __future__ import annotations
 
@@ -16,16 +16,15 @@ from install_spring import RELEASES
 from processes import NodeProcess, free_port
 from proxies import Traffic, get
 from roles import documented_grants, token_with
-from spring_programs import START_S, SpringSite, needs_spring, spring_site
+from spring_programs import START_S, SpringSite, needs_spring, route_to_stock, spring_site
 from waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(900)]
 
-_CLIENTS = ("template", "rest", "web", "feign", "async")
+_CLIENTS = ("template", "rest", "web", "feign", "async", "pool", "callable")
 _LANE = "{kind: lane, name: gray, enter: [{at: [clients, edge], match: {headers: {x-user: qa}}}]}"
 _SWITCH = "{kind: switch, service: stock, rules: [{name: s, answer: {status: 200, body: closed}}]}"
 _BASE, _GRAY = (200, "stock-base[]"), (200, "stock-gray[gray]")
-_ROUTE = "spring.cloud.gateway.server.webflux.routes[0]"
 
 
 @pytest.fixture(scope="module")
@@ -53,20 +52,21 @@ def obeys_the_switch(spring: SpringSite, port: int, *paths: str) -> None:
 def test_each_client_obeys_lanes_and_switches(spring: SpringSite, release: str) -> None:
     """A lane that a request enters or brings picks the instance, and travels on in headers."""
     port = spring.probe(release, "Clients").registered().port
-    paths = [f"/{client}/stock" for client in _CLIENTS]
+    paths = [f"/{each}/stock" for each in _CLIENTS if (each, release) != ("rest", "boot2")]
     for path in paths * 4:
         assert get(port, path, **{"x-user": "qa"}) == _GRAY, path
         assert get(port, path) == _BASE, path
         assert get(port, path, baggage="ssg.lane=gray") == _GRAY, path
     assert get(port, "/discovery/stock")[1] in ("[clients, stock] 2", "[stock, clients] 2")
     assert get(port, "/template/absent")[0] == 500
+    assert get(port, "/template/STOCK", **{"x-user": "qa"}) == _GRAY
     obeys_the_switch(spring, port, *paths)
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_spring_cloud_gateway_assigns_lanes(spring: SpringSite, release: str) -> None:
     """At the edge, rules put a request into a lane, and its own claim does not."""
-    route = f"{_ROUTE}.id=all", f"{_ROUTE}.uri=lb://stock", f"{_ROUTE}.predicates[0]=Path=/**"
+    route = route_to_stock(release)
     port = spring.probe(release, "Edge", *route, "ssgovern.trust-lane=false").registered().port
     for _ in range(8):
         assert get(port, **{"x-user": "qa"}) == _GRAY

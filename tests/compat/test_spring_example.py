@@ -31,10 +31,9 @@ _NACOS_PORT = free_port()
 
 def cart(spring: SpringSite, version: str, *settings: str, traced_to: int = 0) -> Program:
     """Start the example, optionally with OpenTelemetry's agent."""
-    home = f"-Duser.home={spring.site.path}"
     agent = [f"-javaagent:{TOOLS}/java/opentelemetry-javaagent.jar"] * bool(traced_to)
     return spring.spring(
-        [home, *agent, "-jar", BUILT / "example/target/cart.jar"],
+        [*agent, "-jar", BUILT / "example/target/cart.jar"],
         f"spring.application.version={version}",
         f"spring.cloud.nacos.server-addr=127.0.0.1:{_NACOS_PORT}",
         *settings,

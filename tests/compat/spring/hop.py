@@ -19,9 +19,10 @@ async def answer(scope, receive, send):
     if scope["type"] == "http":
         answers = [(await http.get(url)).raise_for_status().text for url in urls]
         own = f"{service}-{lane or 'base'}[{ssgovern.current_lane()}]"
-        await PlainTextResponse(" ".join([own, *answers]))(scope, receive, send)
+        await PlainTextResponse(" ".join([own, *answers]), status)(scope, receive, send)
 
 
+status = int(os.environ.get("STATUS", "200"))
 metadata = {"lane": lane} if lane else {}
 app = ssgovern.asgi.govern(
     answer,

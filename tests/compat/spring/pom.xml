@@ -4,10 +4,10 @@
   <artifactId>probe</artifactId>
   <version>1</version>
 
-  <!-- install_spring.py sets boot, cloud and starter. -->
+  <!-- install_spring.py sets the versions, and the probe that a release cannot compile. -->
   <properties>
-    <maven.compiler.source>17</maven.compiler.source>
-    <maven.compiler.target>17</maven.compiler.target>
+    <maven.compiler.source>8</maven.compiler.source>
+    <maven.compiler.target>8</maven.compiler.target>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -46,7 +46,67 @@
     </dependency>
     <dependency>
       <groupId>org.springframework.cloud</groupId>
-      <artifactId>spring-cloud-starter-gateway-server-webflux</artifactId>
+      <artifactId>${gateway}</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-actuator</artifactId>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.cloud</groupId>
+      <artifactId>spring-cloud-starter-circuitbreaker-resilience4j</artifactId>
     </dependency>
   </dependencies>
+
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <version>3.14.1</version>
+        <configuration>
+          <excludes>
+            <exclude>**/${without}.java</exclude>
+          </excludes>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
+
+  <profiles>
+    <profile>
+      <id>alibaba-and-admin</id>
+      <activation>
+        <property>
+          <name>alibaba</name>
+        </property>
+      </activation>
+      <dependencies>
+        <dependency>
+          <groupId>com.alibaba.cloud</groupId>
+          <artifactId>spring-cloud-starter-alibaba-sentinel</artifactId>
+          <version>${alibaba}</version>
+        </dependency>
+        <dependency>
+          <groupId>com.alibaba.cloud</groupId>
+          <artifactId>spring-cloud-alibaba-sentinel-gateway</artifactId>
+          <version>${alibaba}</version>
+        </dependency>
+        <dependency>
+          <groupId>com.alibaba.csp</groupId>
+          <artifactId>sentinel-datasource-nacos</artifactId>
+          <version>${sentinel}</version>
+        </dependency>
+        <dependency>
+          <groupId>com.alibaba.nacos</groupId>
+          <artifactId>nacos-client</artifactId>
+          <version>${nacos}</version>
+        </dependency>
+        <dependency>
+          <groupId>de.codecentric</groupId>
+          <artifactId>spring-boot-admin-server-cloud</artifactId>
+          <version>${admin}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>

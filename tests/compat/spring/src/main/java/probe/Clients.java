@@ -1,24 +1,30 @@
 package probe;
 
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.function.Supplier;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.SpringBootConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.loadbalancer.LoadBalanced;
+import org.springframework.cloud.client.serviceregistry.Registration;
 import org.springframework.cloud.openfeign.EnableFeignClients;
 import org.springframework.cloud.openfeign.FeignClient;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.scheduling.annotation.EnableAsync;
+import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.RestController;
-import org.springframework.web.client.RestClient;
 import org.springframework.web.client.RestTemplate;
 import org.springframework.web.reactive.function.client.WebClient;
+import reactor.core.publisher.Mono;
 
 /** A servlet application that calls a service with the client that the path names. */
 @SpringBootConfiguration
@@ -33,39 +39,61 @@ public class Clients {
     String get();
   }
 
+  interface Getter {
+    String get(String url);
+  }
+
   static class Later {
     @Async
-    public CompletableFuture<String> get(RestTemplate client, String url) {
-      return CompletableFuture.completedFuture(client.getForObject(url, String.class));
+    public CompletableFuture<String> get(Supplier<String> call) {
+      return CompletableFuture.completedFuture(call.get());
     }
   }
 
   @RestController
-  record Calls(BeanFactory beans) {
+  static class Calls {
+    @Autowired BeanFactory beans;
+
     @GetMapping("/{client}/{service}")
     String call(@PathVariable("client") String client, @PathVariable("service") String service) {
       String url = "http://" + service + "/";
-      RestTemplate template = beans.getBean(RestTemplate.class);
+      Supplier<String> plain =
+          () -> beans.getBean(RestTemplate.class).getForObject(url, String.class);
       DiscoveryClient discovery = beans.getBean(DiscoveryClient.class);
-      return switch (client) {
-        case "template" -> template.getForObject(url, String.class);
-        case "rest" -> rest(url);
-        case "web" -> twice(url);
-        case "feign" -> beans.getBean(Stock.class).get();
-        case "async" -> beans.getBean(Later.class).get(template, url).join();
-        default -> discovery.getServices() + " " + discovery.getInstances(service).size();
-      };
+      switch (client) {
+        case "template":
+          return plain.get();
+        case "rest":
+          return beans.getBean(Getter.class).get(url);
+        case "web":
+          return twice(url);
+        case "feign":
+          return beans.getBean(Stock.class).get();
+        case "async":
+          return beans.getBean(Later.class).get(plain).join();
+        case "pool":
+          return CompletableFuture.supplyAsync(plain, beans.getBean("pool", Executor.class)).join();
+        case "self":
+          return beans.getBean(Registration.class).getUri().toString();
+        default:
+          return discovery.getServices() + " " + discovery.getInstances(service).size();
+      }
     }
 
-    private String rest(String url) {
-      RestClient client = beans.getBean("rest", RestClient.Builder.class).build();
-      return client.get().uri(url).retrieve().body(String.class);
+    @GetMapping("/")
+    String answer() {
+      return "clients";
+    }
+
+    @GetMapping("/callable/{service}")
+    Callable<String> later(@PathVariable("service") String service) {
+      return () -> call("template", service);
     }
 
     /** The second call starts in a thread of Netty. */
     private String twice(String url) {
       WebClient client = beans.getBean("web", WebClient.Builder.class).build();
-      var call = client.get().uri(url).retrieve().bodyToMono(String.class);
+      Mono<String> call = client.get().uri(url).retrieve().bodyToMono(String.class);
       return call.then(call).block();
     }
   }
@@ -77,9 +105,8 @@ public class Clients {
   }
 
   @Bean
-  @LoadBalanced
-  RestClient.Builder rest() {
-    return RestClient.builder();
+  ThreadPoolTaskExecutor pool() {
+    return new ThreadPoolTaskExecutor();
   }
 
   @Bean
