@@ -74,7 +74,8 @@ def test_spring_cloud_gateway_assigns_lanes(spring: SpringSite, release: str) ->
     obeys_the_switch(spring, port, "/")
 
 
-def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", ["boot2", "boot3"])
+def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path, release: str) -> None:
     """No call fails while each node dies in turn and then all do, and rules arrive meanwhile."""
     made = json.loads(run_forked("access", "init", "--cluster", "--json").stdout)
     certificates, ports = Papers(tmp_path / "tls"), {n: free_port() for n in (1, 2, 3)}
@@ -110,8 +111,9 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path) -> N
             least = "prod default/clients register", "prod default/stock read"
             token = token_with(env, "clients", *least)
             cluster.kill()
+            tls = f"tls-ca={certificates.ca}" if release == "boot2" else "ssl-bundle=nodes"
             caller = spring.probe(
-                *("boot3", "Clients", "ssgovern.namespace=prod", "ssgovern.ssl-bundle=nodes"),
+                *(release, "Clients", "ssgovern.namespace=prod", f"ssgovern.{tls}"),
                 f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}",
                 f"spring.ssl.bundle.pem.nodes.truststore.certificate=file:{certificates.ca}",
                 f"ssgovern.token={token}",

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import httpx
 import pytest
-from forked import run_forked
 from install_spring import JAVA_8, ROOT
 from processes import free_port
 from proxies import Traffic, get
+from roles import token_with
 from spring_programs import START_S, Program, SpringSite, needs_spring, route_to_stock, spring_site
 from waiting import wait_until
 
@@ -36,16 +36,7 @@ def running() -> Iterator[SpringSite]:
         made = spring.site.run(f"access init --data-dir {spring.site.path / 'node'} --json")
         spring.site.env["SS_GOVERN_TOKEN"] = json.loads(made)["token"]
         spring.restart_node("--nacos-port", str(_NACOS_PORT))
-        role = (
-            "access",
-            "roles",
-            "set",
-            "sentinel",
-            "--grant",
-            "default SENTINEL_GROUP/* config-read",
-        )
-        assert run_forked(*role, env=spring.site.env).returncode == 0
-        spring.token = token_of(spring, "registrar")
+        spring.token = token_with(spring.site.env, "registrar")
         spring.python("stock")
         yield spring
 
@@ -54,11 +45,6 @@ def running() -> Iterator[SpringSite]:
 def spring(running: SpringSite) -> Iterator[SpringSite]:
     with running.programs_of_a_test():
         yield running
-
-
-def token_of(spring: SpringSite, role: str) -> str:
-    created = spring.site.run(f"access tokens create --role {role}")
-    return str(re.findall(r"ssg_[\w-]{20,}", created)[0])
 
 
 def hop(spring: SpringSite, service: str, **env: str) -> Program:
@@ -104,7 +90,8 @@ def test_a_rolling_restart_loses_no_call(spring: SpringSite, release: str) -> No
 
 def test_a_token_that_cannot_register_stops_the_start(spring: SpringSite) -> None:
     """The message names the missing right."""
-    started = spring.probe("boot2", "Clients", f"ssgovern.token={token_of(spring, 'reader')}")
+    token = token_with(spring.site.env, "reader")
+    started = spring.probe("boot2", "Clients", f"ssgovern.token={token}")
     assert started.process.wait(START_S) != 0
     assert re.search("rejects this instance.*'register'", started.said())
 
@@ -137,7 +124,8 @@ def test_static_instances_and_unusual_statuses(spring: SpringSite, release: str)
     static = "spring.cloud.discovery.client.simple.instances.legacy[0].uri"
     uri = f"http://127.0.0.1:{hop(spring, 'unusual', STATUS='299').port}"
     port = spring.probe(release, "Clients", f"{static}={uri}").registered().port
-    for client in ("template", "web"):
+    # Spring 5's balanced RestTemplate fails on such a status, also without the starter.
+    for client in ("web",) if release == "boot2" else ("template", "web"):
         assert get(port, f"/{client}/legacy", **_IN_GRAY) == (200, "unusual-base[gray]")
 
 
@@ -146,7 +134,9 @@ def test_static_instances_and_unusual_statuses(spring: SpringSite, release: str)
 def test_the_lane_survives_wrappers(spring: SpringSite, release: str, wrapper: str) -> None:
     """Feign's calls keep their lane in a circuit breaker, whose threads keep none."""
     on = f"{_FEIGN[release]}.circuitbreaker" if wrapper == "resilience4j" else "feign.sentinel"
-    caller = spring.probe(release, "Clients", f"{on}.enabled=true", having=wrapper).registered()
+    caller = spring.probe(
+        release, "Clients", f"{on}.enabled=true", having=f"{wrapper} actuator"
+    ).registered()
     for headers, expected in [(_IN_GRAY, _GRAY), ({}, _BASE)] * 8:
         # Resilience4j ends a call after a second, which a first call can take.
         answers = (get(caller.port, "/feign/stock", **headers) for _ in range(60))
@@ -174,7 +164,7 @@ def test_spring_boot_admin_finds_later_services(spring: SpringSite, release: str
 def test_sentinels_gateway_rules(spring: SpringSite, release: str) -> None:
     """A gateway with Sentinel's adapter obeys limits on paths, on keys and on a route."""
     settings = [*route_to_stock(release), "spring.cloud.sentinel.eager=true"]
-    token = token_of(spring, "sentinel")
+    token = token_with(spring.site.env, "sentinel", "default SENTINEL_GROUP/* config-read")
     for kind in ("gw-flow", "gw-api-group"):
         source = {"server-addr": f"127.0.0.1:{_NACOS_PORT}", "group-id": "SENTINEL_GROUP"}
         source |= {"data-id": f"edge-{kind}", "rule-type": kind}

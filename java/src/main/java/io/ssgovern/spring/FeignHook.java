@@ -8,7 +8,7 @@ import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.openfeign.loadbalancer.LoadBalancerFeignRequestTransformer;
 
 /** Adds the balancer's headers to Feign's calls. */
-@ConditionalOnClass(name = {"feign.Request", LibraryHooks.FEIGN_TRANSFORMER})
+@ConditionalOnClass(name = {"feign.Request", "org.springframework.cloud.openfeign.FeignClient"})
 final class FeignHook implements LoadBalancerFeignRequestTransformer {
   @Override
   public Request transformRequest(Request old, ServiceInstance instance) {

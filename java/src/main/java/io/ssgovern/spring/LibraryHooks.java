@@ -13,23 +13,17 @@ import org.springframework.util.ClassUtils;
  * be absent.
  */
 final class LibraryHooks implements ImportSelector {
-  static final String FEIGN_TRANSFORMER =
-      "org.springframework.cloud.openfeign.loadbalancer.LoadBalancerFeignRequestTransformer";
   private static final String SINCE_SPRING_6 = "org.springframework.aot.AotDetector";
 
   /** By name, because Spring 7 loads every class that an Import names, whatever its condition. */
   @Override
   public String[] selectImports(AnnotationMetadata importer) {
-    String servlets =
-        ClassUtils.isPresent(SINCE_SPRING_6, null) ? "ServletHook" : "JavaxServletHook";
-    return Stream.of(
-            servlets,
-            "WebFluxHook",
-            "RestClientHook",
-            "WebClientHook",
-            "FeignHook",
-            "OldFeignHook",
-            "GatewayHook")
+    Stream<String> own =
+        ClassUtils.isPresent(SINCE_SPRING_6, null)
+            ? Stream.of("ServletHook", "FeignHook")
+            : Stream.of("JavaxServletHook", "OldFeignHook", "RawStatuses");
+    return Stream.concat(
+            own, Stream.of("WebFluxHook", "RestClientHook", "WebClientHook", "GatewayHook"))
         .map(each -> LibraryHooks.class.getPackage().getName() + "." + each)
         .toArray(String[]::new);
   }

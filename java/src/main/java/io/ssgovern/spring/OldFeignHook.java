@@ -5,7 +5,6 @@ import feign.Client;
 import java.util.Collection;
 import java.util.Map;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.CompletionContext;
 import org.springframework.cloud.client.loadbalancer.LoadBalancerLifecycle;
@@ -19,7 +18,6 @@ import org.springframework.cloud.client.loadbalancer.Response;
  * <p>Public, because Feign calls a capability by reflection.
  */
 @ConditionalOnClass(name = {"feign.Request", "org.springframework.cloud.openfeign.FeignClient"})
-@ConditionalOnMissingClass(LibraryHooks.FEIGN_TRANSFORMER)
 public final class OldFeignHook
     implements Capability, LoadBalancerLifecycle<Object, Object, ServiceInstance> {
   private final ThreadLocal<Map<String, Collection<String>>> sending = new ThreadLocal<>();
