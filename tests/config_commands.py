@@ -34,7 +34,9 @@ def with_commands(body: Callable[[Command, ssgovern.Configuration], Awaitable[No
                 parsed = found.make_context(name, list(map(str, words))).params
                 function = found.callback.__wrapped__
                 own = list(inspect.signature(function).parameters)[1:]
-                aimed = replace(target, json="--json" in words)
+                aimed = replace(
+                    target, json="--json" in words, group=parsed["group"] if "-g" in words else None
+                )
                 return int(await function(aimed, **{each: parsed[each] for each in own}))
 
             async with connected(target) as registry:

@@ -52,14 +52,28 @@ def test_a_dump_is_imported_by_namespace(
         with pytest.raises(InvalidArgumentError, match="dev, public: choose one with --tenant"):
             await command("import", file)
         assert await command("import", file, "--tenant", "public") == 0
-        item = await configuration.get("orders", group="DEFAULT_GROUP")
+        item = await configuration.get("orders")
         assert item.content == "# 订单\r\na: 'x;y' # -- z\r\n".encode()
         assert (item.type, item.description, item.labels) == ("yaml", "订单", {"team": "a"})
-        assert await configuration.groups() == ["DEFAULT_GROUP"]
+        assert await configuration.groups() == ["default"]
         said = capsys.readouterr().err
         assert all(each in said for each in ("left out dev:", "stores it encrypted", "on trial"))
         assert await command("import", file, "--tenant", "dev") == 0
         assert "only with -n dev" in capsys.readouterr().err
+
+    with_commands(body)
+
+
+def test_other_groups_stay_apart(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Seata's group is kept, a repeated row is one item, and `-g` says what it merges."""
+    rows = "('a', 'DEFAULT_GROUP', 'x'), ('a', 'DEFAULT_GROUP', 'x'), ('b', 'SEATA_GROUP', 'y')"
+    (file := tmp_path / "nacos.sql").write_text(_INSERT + rows)
+
+    async def body(command: Command, configuration: ssgovern.Configuration) -> None:
+        assert await command("import", file) == 0
+        assert sorted(await configuration.groups()) == ["SEATA_GROUP", "default"]
+        assert await command("import", file, "-g", "shop") == 0
+        assert "merges the groups SEATA_GROUP, default into shop" in capsys.readouterr().err
 
     with_commands(body)
 
@@ -98,6 +112,7 @@ def test_any_content_survives_mysqldumps_escapes(text: str) -> None:
         (_INSERT + "('a', 'g', 'hunter2'", "cut off"),
         (_INSERT + "('a', 'g', 'hunter2'),", "cut off"),
         (_INSERT + "('a', 'g', 'hunter2') ('b', 'g', 'c');", "comma"),
+        (_INSERT + "('a', 'g', 'b'),\n('a', 'g', 'hunter2');", "line 2: an earlier row"),
         (_INSERT + "('a', 'hunter2');", "2 values for 3 columns"),
         (_INSERT + "('a', 'g', concat('hunter2', @b));", "never run"),
         (_INSERT + "('a', 'g', 'b'); UPDATE config_info SET content = 'hunter2';", "never run"),

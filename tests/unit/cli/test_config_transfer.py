@@ -29,6 +29,7 @@ COPY = {
 IMPORT = {
     "layout": None,
     "environment": "",
+    "tenant": "",
     "folder": "",
     "secrets": (),
     "invalid_as_text": False,

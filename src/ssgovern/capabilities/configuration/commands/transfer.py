@@ -19,7 +19,7 @@ from ssgovern.capabilities.configuration.commands.sync import (
     secret_option,
 )
 from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
-from ssgovern.capabilities.configuration.content.dumps import PUBLIC, Dump, is_dump
+from ssgovern.capabilities.configuration.content.dumps import NACOS_GROUP, PUBLIC, Dump, is_dump
 from ssgovern.capabilities.configuration.content.layouts import Packed
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (
@@ -256,7 +256,6 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
     return EXIT_OK
 
 
-_NACOS_DEFAULT_GROUP = "DEFAULT_GROUP"
 _NACOS_GROUP_HINT = (
     "DEFAULT_GROUP: Nacos clients that ask for this group read the group default. For them, run"
     " `ss-govern config copy --all -n {} -g DEFAULT_GROUP --to-group default` after the import."
@@ -265,10 +264,11 @@ _NACOS_GROUP_HINT = (
 _IMPORT_HELP = """\b
 Examples:
   ss-govern config import nacos_config_export.zip -n prod --dry-run
-  ss-govern config import nacos_mysql_dump.sql --tenant public -g default
+  ss-govern config import nacos_mysql_dump.sql --tenant dev -n dev
   ss-govern config import apollo_config_export.zip --from apollo --env PRO -n prod
   ss-govern config import shop.zip -n prod --secret 'db-*.yaml' --secret 'cipher-*'
-Nacos groups are kept. Each Apollo application becomes a group, and each non-default cluster a
+Nacos groups are kept, except that a dump's DEFAULT_GROUP becomes default.
+Each Apollo application becomes a group, and each non-default cluster a
 group APPLICATION+CLUSTER. With -g all items go to that group. An existing item keeps the type,
 description and labels that the archive does not state. Skipped files are named.
 """
@@ -323,16 +323,23 @@ async def import_items(
             plan = _ImportPlan(configuration, archive, secrets, invalid_as_text=invalid_as_text)
             for item in listing.items:
                 await plan.add(target.group or item.group or target.group_name, item)
+            if target.group and len(groups := {each.group for each in listing.items} - {""}) > 1:
+                click.echo(
+                    f"-g merges the groups {visible(', '.join(sorted(groups)))} into"
+                    f" {target.group}: clients that ask for another group will not find the items",
+                    err=True,
+                )
             for each in listing.remarks:
                 click.echo(f"{visible(each.name)}: {each.reason}", err=True)
             if faults := plan.faults:
                 more = f"\n… and {len(faults) - _FAULTS_SHOWN} more" * (len(faults) > _FAULTS_SHOWN)
                 lines = ["nothing was imported:", *faults[:_FAULTS_SHOWN]]
+                more += "\n--invalid-as-text imports invalid syntax" * plan.has_invalid_syntax
                 raise InvalidArgumentError("\n".join(lines) + more, field="FILE")
             if not plan.wanted:
                 _show_left_out(listing.left_out)
                 raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
-            if _NACOS_DEFAULT_GROUP in plan.wanted:
+            if NACOS_GROUP in plan.wanted:
                 click.echo(_NACOS_GROUP_HINT.format(target.namespace), err=True)
             comment = comment or f"imported from {file.name}"
             sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
@@ -376,6 +383,7 @@ class _ImportPlan:
     ) -> None:
         self.wanted: Wanted = {}
         self.faults: list[str] = []
+        self.has_invalid_syntax = False
         self._configuration = configuration
         self._archive = archive
         self._secrets = secrets
@@ -426,6 +434,7 @@ class _ImportPlan:
             await check_file(self._configuration, group, item.name, content, type_, secret=secret)
         except InvalidArgumentError:
             if not self._invalid_as_text:
+                self.has_invalid_syntax = True
                 raise
             self._archive.listing.remarks.append(TransferNote(item.path, "as_text"))
             return "text"

@@ -18,7 +18,9 @@ from ssgovern.capabilities.configuration.content.sql import SqlRow, rows_in
 from ssgovern.capabilities.configuration.content.zips import Unpacked, naming
 from ssgovern.capabilities.configuration.sdk.content import check_size
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import DEFAULT_GROUP
 
+NACOS_GROUP = "DEFAULT_GROUP"
 PUBLIC = "public"
 """Nacos's default namespace, which its tables also spell as an empty tenant."""
 
@@ -68,10 +70,19 @@ class Dump:
             raise InvalidArgumentError(
                 f"line {row.line}: the row lacks data_id or content", field="FILE"
             )
-        about = {"group": _group(row), "dataId": row.text("data_id"), "type": row.text("type")}
+        # Nacos's clients that ask for its default group read ours.
+        group = DEFAULT_GROUP if _group(row) == NACOS_GROUP else _group(row)
+        about = {"group": group, "dataId": row.text("data_id"), "type": row.text("type")}
         about |= {"desc": row.text("c_desc"), "configTags": ",".join(tags)}
-        self.listing.items.append(described(_path(row), about))
-        self._contents[_path(row)] = row.text("content").encode()
+        path, content = _path(row), row.text("content").encode()
+        if path not in self._contents:
+            self.listing.items.append(described(path, about))
+        # Nacos 3 keeps each item of its default namespace under both spellings of the tenant.
+        if self._contents.setdefault(path, content) != content:
+            raise InvalidArgumentError(
+                f"line {row.line}: an earlier row has {path} with another content: delete one",
+                field="FILE",
+            )
 
     def unpack(self, item: Packed, *, secret: bool = False) -> Unpacked | None:
         """Return an item, or note it as left out and return None. Errors name the item."""
@@ -114,7 +125,7 @@ def _tenant(row: SqlRow) -> str:
 
 
 def _group(row: SqlRow) -> str:
-    return row.text("group_id") or "DEFAULT_GROUP"
+    return row.text("group_id") or NACOS_GROUP
 
 
 def _path(row: SqlRow) -> str:
