@@ -83,7 +83,9 @@ def test_a_rolling_restart_loses_no_call(spring: SpringSite, release: str) -> No
         for status, count in (("DOWN", 1), ("UP", 2)):
             httpx.post(url, json={"status": status}, timeout=START_S).raise_for_status()
             assert len(spring.instances("clients")) == count
-        assert "drained: 1 callers have confirmed" in second.stop()
+        stopped = second.stop()
+        assert "drained: 1 callers have confirmed" in stopped
+        assert "Graceful shutdown complete" in stopped
         for load in loads:
             load.goes_on()
 

@@ -45,6 +45,7 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
   private final Ejections ejections;
   private final ObjectProvider<ServiceInstanceListSupplier> springs;
   private volatile View view;
+  private volatile boolean isStatic;
   private volatile long warnedMs;
 
   /** A target as this process sees it, with the inputs that it was built from. */
@@ -144,6 +145,12 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
   }
 
   private Target adjusted(Target now, List<ServiceInstance> others) {
+    if (isStatic == others.isEmpty()) {
+      isStatic = !others.isEmpty();
+      if (isStatic) {
+        LOG.info("no registered instance of " + service + " takes traffic: using Spring's list");
+      }
+    }
     Set<String> ejected = ejections.addresses();
     if (others.isEmpty() && ejected.isEmpty()) {
       return now;

@@ -125,6 +125,8 @@ final class Follower implements AutoCloseable {
     return work -> {
       Thread thread = new Thread(work, name);
       thread.setDaemon(true);
+      // Tomcat reports a leak for each thread that has inherited its class loader.
+      thread.setContextClassLoader(Follower.class.getClassLoader());
       return thread;
     };
   }

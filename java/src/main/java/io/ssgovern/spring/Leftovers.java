@@ -17,12 +17,12 @@ final class Leftovers {
   private static final String NACOS = "spring.cloud.nacos.discovery.";
   private static final String BALANCER = "spring.cloud.loadbalancer.";
   private static final String[][] SUCCESSORS = {
-    {NACOS + "server-addr", "server"},
-    {NACOS + "namespace", "namespace"},
-    {NACOS + "group", "group"},
+    {NACOS + "server-addr", "server", " to the nodes' HTTP ports"},
+    {NACOS + "namespace", "namespace", ", unless it is public"},
+    {NACOS + "group", "group", ", unless it is DEFAULT_GROUP"},
     {NACOS + "service", "service"},
     {NACOS + "cluster-name", "zone"},
-    {NACOS + "weight", "weight"},
+    {NACOS + "weight", "weight", " to 100 times its value"},
     {NACOS + "metadata", "metadata"},
     {NACOS + "secure", "metadata.secure"},
     {NACOS + "ip", "host"},
@@ -68,7 +68,8 @@ final class Leftovers {
     }
     for (String[] pair : SUCCESSORS) {
       if (isSet(environment, pair[0]) && !isSet(environment, "ssgovern." + pair[1])) {
-        found.add("ss-govern does not read " + pair[0] + ": set ssgovern." + pair[1]);
+        String how = pair.length > 2 ? pair[2] : "";
+        found.add("ss-govern does not read " + pair[0] + ": set ssgovern." + pair[1] + how);
         ignored.removeAll(namesUnder(environment, pair[0]));
       }
     }
@@ -86,7 +87,7 @@ final class Leftovers {
     return !namesUnder(environment, property).isEmpty();
   }
 
-  private static List<String> namesUnder(Environment environment, String property) {
+  static List<String> namesUnder(Environment environment, String property) {
     ConfigurationPropertyName name = ConfigurationPropertyName.of(property);
     List<String> found = new ArrayList<>();
     for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {

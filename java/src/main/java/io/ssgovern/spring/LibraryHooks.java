@@ -21,7 +21,7 @@ final class LibraryHooks implements ImportSelector {
     Stream<String> own =
         ClassUtils.isPresent(SINCE_SPRING_6, null)
             ? Stream.of("ServletHook", "FeignHook")
-            : Stream.of("JavaxServletHook", "OldFeignHook", "RawStatuses");
+            : Stream.of("JavaxServletHook", "OldFeignHook");
     return Stream.concat(
             own, Stream.of("WebFluxHook", "RestClientHook", "WebClientHook", "GatewayHook"))
         .map(each -> LibraryHooks.class.getPackage().getName() + "." + each)

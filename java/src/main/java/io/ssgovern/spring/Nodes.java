@@ -11,6 +11,8 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.stream.Collectors;
 import javax.net.ssl.HttpsURLConnection;
@@ -38,6 +40,7 @@ final class Nodes {
   private final String prefix;
   private final String token;
   private final SSLSocketFactory tls;
+  private final Set<URI> answered = ConcurrentHashMap.newKeySet();
   private volatile int current;
 
   Nodes(List<String> servers, String namespace, String token, SSLContext tls) {
@@ -92,7 +95,10 @@ final class Nodes {
       } catch (RejectedException e) {
         throw e;
       } catch (IOException | IllegalArgumentException e) {
-        String hint = "; ssgovern.server must name a node's HTTP port, by default 7421";
+        String hint =
+            answered.contains(servers.get(index))
+                ? ""
+                : "; is that a node's HTTP port, by default 7421?";
         failure = new IOException(servers.get(index) + ": " + e + hint, e);
         current = (index + 1) % servers.size();
       }
@@ -128,12 +134,13 @@ final class Nodes {
     }
     int status = request.getResponseCode();
     try (InputStream in = status < 400 ? request.getInputStream() : request.getErrorStream()) {
-      return read(status, StreamUtils.copyToString(in, StandardCharsets.UTF_8));
+      Json answer = Json.parse(StreamUtils.copyToString(in, StandardCharsets.UTF_8));
+      answered.add(server);
+      return checked(status, answer);
     }
   }
 
-  private static Json read(int status, String body) throws IOException {
-    Json answer = Json.parse(body);
+  private static Json checked(int status, Json answer) throws IOException {
     if (status >= 500) {
       throw new IOException(status + " " + answer.text("detail"));
     } else if (status >= 300) {

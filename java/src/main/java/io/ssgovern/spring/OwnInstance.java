@@ -2,9 +2,11 @@ package io.ssgovern.spring;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.InetAddress;
 import java.net.URI;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.cloud.client.DefaultServiceInstance;
 import org.springframework.cloud.client.serviceregistry.Registration;
 import org.springframework.cloud.commons.util.InetUtils;
@@ -68,6 +70,10 @@ final class OwnInstance implements Registration {
           isChosen && interfaces != null
               ? interfaces.findFirstNonLoopbackAddress().getHostAddress()
               : nodes.ownAddress();
+      if (InetAddress.getByName(host).isLoopbackAddress()) {
+        LogFactory.getLog(OwnInstance.class)
+            .warn("only this machine can call " + host + ": for others, set ssgovern.host");
+      }
     }
     return host;
   }

@@ -100,6 +100,7 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
 
   private void start(Environment environment) {
     Leftovers.warnings(context).forEach(LOG::warn);
+    Slips.warnings(environment).forEach(LOG::warn);
     if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
       return;
     } else if (instance.servedPort() <= 0) {
@@ -158,6 +159,9 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
       if (isRegistered && !isDrainChecked) {
         checkDrain();
       }
+      if (failure != null && isRegistered) {
+        LOG.info("the nodes hold this instance again");
+      }
       failure = null;
     } catch (IOException e) {
       boolean isRejected = e instanceof Nodes.RejectedException;
@@ -204,7 +208,8 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
     nodes.send("PUT", path, body, lease, Duration.ZERO);
     isRegistered = true;
     wasRegistered = true;
-    LOG.info("registered " + instance.getServiceId() + " at " + instance.getInstanceId());
+    String place = " in namespace " + settings.namespace() + ", group " + settings.group();
+    LOG.info("registered " + instance.getServiceId() + " at " + instance.getInstanceId() + place);
   }
 
   private void checkDrain() throws IOException {

@@ -113,6 +113,11 @@ public class SsGovernAutoConfiguration {
   }
 
   @Bean
+  static Defaults ssGovernDefaults() {
+    return new Defaults();
+  }
+
+  @Bean
   static AsyncLanes ssGovernAsyncLanes() {
     return new AsyncLanes();
   }

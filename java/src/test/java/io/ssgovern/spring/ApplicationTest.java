@@ -9,6 +9,8 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.cloud.client.discovery.event.HeartbeatEvent;
 import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
 import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
@@ -29,6 +31,13 @@ class ApplicationTest extends Fixture {
     start("ssgovern.port", 80, "ssgovern.drain-pause", "1h");
     assertFalse(sent("PUT").isEmpty());
     context.close();
+  }
+
+  @ParameterizedTest
+  @CsvSource({"other,graceful", "server.shutdown,immediate"})
+  void callsUnderWayAreFinishedUnlessTheApplicationChoosesOtherwise(String name, String expected) {
+    start(name, "immediate");
+    assertEquals(expected, context.getEnvironment().getProperty("server.shutdown"));
   }
 
   @Test
@@ -95,6 +104,20 @@ class ApplicationTest extends Fixture {
     assertTrue(warnings.get(0).startsWith("old also registers"));
     assertTrue(warnings.get(1).endsWith("metadata-map: set ssgovern.metadata"));
     assertTrue(warnings.get(2).endsWith("discovery.group, spring.cloud.nacos.discovery.password"));
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "ssgovern.group,DEFAULT_GROUP,that is default",
+    "ssgovern.namespace,public,that is default",
+    "ssgovern.weight,1.0,Nacos calls 1",
+    "ssgovern.drainTimeout,40,add the unit s",
+    "ssgovern.zoen,east,no setting ssgovern.zoen"
+  })
+  void likelySlipIsNamed(String name, String value, String warning) {
+    start(name, value, "ssgovern.metadata.a", "b", "ssgovern.trustLane", "true");
+    List<String> warnings = Slips.warnings(context.getEnvironment());
+    assertTrue(warnings.size() == 1 && warnings.get(0).endsWith(warning), warnings.toString());
   }
 
   @Test

@@ -1,0 +1,49 @@
+package io.ssgovern.spring;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.core.env.Environment;
+
+/** Finds settings under {@code ssgovern} that are valid, but are rarely what was meant. */
+final class Slips {
+  private static final String[][] SUSPECTS = {
+    {"namespace", "public", "is not what Nacos's clients call public; that is default"},
+    {"group", "DEFAULT_GROUP", "is not what Nacos's clients call so; that is default"},
+    {"weight", "[01]([.]\\d*)?", "is at most 1% of the usual 100, which Nacos calls 1"},
+    {"ttl", "[1-9]\\d?\\d?", "is in milliseconds: add the unit s"},
+    {"drain-timeout", "[1-9]\\d?", "is in milliseconds: add the unit s"},
+    {"drain-pause", "[1-9]\\d?", "is in milliseconds: add the unit s"}
+  };
+
+  private Slips() {}
+
+  static List<String> warnings(Environment environment) {
+    List<String> found = new ArrayList<>();
+    for (String[] suspect : SUSPECTS) {
+      String name = "ssgovern." + suspect[0];
+      String value = Binder.get(environment).bind(name, String.class).orElse("");
+      if (value.matches(suspect[1])) {
+        found.add(name + "=" + value + " " + suspect[2]);
+      }
+    }
+    Set<String> known =
+        Stream.of(SsGovernProperties.class.getDeclaredFields())
+            .map(each -> plain("ssgovern" + each.getName()))
+            .collect(Collectors.toSet());
+    Leftovers.namesUnder(environment, "ssgovern").stream()
+        .distinct()
+        .filter(each -> !known.contains(plain(each)) && !each.startsWith("ssgovern.metadata"))
+        .forEach(each -> found.add("there is no setting " + each));
+    return found;
+  }
+
+  /** Drops what differs between a field, a property, a list's element and a variable. */
+  private static String plain(String name) {
+    return name.toLowerCase(Locale.ROOT).replaceAll("[^a-z]", "");
+  }
+}
