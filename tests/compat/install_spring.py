@@ -20,6 +20,7 @@ RELEASES = {
     " without=Admin",
 }
 """The releases of Spring that run the same jar, with the properties of spring/pom.xml."""
+STARTER_ON_BOOT_2 = "-Dboot.version=2.7.18", "-Dcloud.version=2021.0.9"
 
 
 def _maven(folder: Path, *arguments: str) -> None:
@@ -37,6 +38,9 @@ def main() -> None:
         return
     print("==> compat: building the Spring starter, its example and its probes", flush=True)
     _maven(ROOT / "java", "-Dmaven.test.skip", "install")
+    # The tests have no network, so one small test fetches what Maven needs to run them on Boot 2.
+    _maven(ROOT / "java", "test-compile")
+    _maven(ROOT / "java", *STARTER_ON_BOOT_2, "-Dtest=InputTest", "surefire:test")
     _maven(_copy(ROOT / "examples/spring", "example"), "package")
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
     for name, properties in RELEASES.items():

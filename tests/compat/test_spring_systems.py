@@ -12,7 +12,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from install_spring import JAVA_8, ROOT
+from install_spring import JAVA_8, ROOT, STARTER_ON_BOOT_2
 from processes import free_port
 from proxies import Traffic, get
 from roles import token_with
@@ -62,7 +62,7 @@ def test_the_starters_own_tests_pass_on_java_8() -> None:
     """The classes that were compiled against Boot 3 pass the vectors and the rest on Boot 2.7."""
     maven = ["mvn", "-q", "-B", "-f", str(ROOT / "java")]
     subprocess.run([*maven, "test-compile"], check=True)
-    older = "-Dboot.version=2.7.18", "-Dcloud.version=2021.0.9", f"-Djvm={JAVA_8}"
+    older = *STARTER_ON_BOOT_2, f"-Djvm={JAVA_8}"
     subprocess.run([*maven, *older, "surefire:test"], check=True)
 
 
