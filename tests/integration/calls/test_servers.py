@@ -202,6 +202,25 @@ def test_a_reload_keeps_the_instance_in_traffic(site: Site, server: str) -> None
     site.stop_under_load()
 
 
+def test_a_reload_may_stop_a_worker_that_is_still_loading(site: Site) -> None:
+    """That worker does not take the instance out of traffic as it exits."""
+    site.start(f"gunicorn gated_site:app {BIND} --timeout 300")
+    site.until_served()
+    gate = site.folder / "gate"
+    gate.mkdir()
+    site.process.send_signal(signal.SIGHUP)
+    site.until(lambda: [*gate.iterdir()])
+    (stopped,) = gate.iterdir()
+    site.process.send_signal(signal.SIGHUP)
+    site.until(lambda: len([*gate.iterdir()]) == 2 and not is_running(site.workers[0]))
+    stopped.unlink()
+    site.until(lambda: not is_running(stopped.name))
+    assert site.is_in_traffic(), site.log()
+    shutil.rmtree(gate)
+    site.until_served()
+    site.stop_under_load()
+
+
 def is_running(pid: str) -> bool:
     with suppress(OSError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"

@@ -42,12 +42,15 @@ class ServerProcess:
         self._created_s = time.time()
         self._arbiter: Any = None
         """The copy of gunicorn's master object in this process."""
+        self._worker: Any = None
+        """gunicorn's object for this worker."""
         modules = set()
         frame: FrameType | None = sys._getframe()
         while frame is not None:
             modules.add(name := str(frame.f_globals.get("__name__")))
             if name == "gunicorn.arbiter":
                 self._arbiter = frame.f_locals.get("self")
+                self._worker = self._worker or frame.f_locals.get("worker")
             frame = frame.f_back
         self.packages = {name.partition(".")[0] for name in modules} | {"uwsgi"} & set(sys.modules)
         """The packages that run the application."""
@@ -87,8 +90,14 @@ class ServerProcess:
     async def on_exit(self, presence: Presence, port: ListeningSocket, *, has_served: bool) -> None:
         """Hand the instance over if the worker exits unasked, as after its last allowed request.
 
-        A worker that has served no request failed to boot, or was stopped while it started.
+        A worker that has served no request failed to boot, or was stopped while it started. If a
+        reload stopped it, other workers follow.
         """
+        was_stopped = not getattr(self._worker, "alive", True)
+        if was_stopped and not has_served and self._may_be_reloading(port):
+            await presence.hand_over()
+            if await _stays_open(port):
+                return
         is_kept = _is_open_in_parent(port)
         if self.is_gunicorn:
             is_replaced = self._arbiter.cfg.max_requests > 0 if is_kept is None else is_kept
