@@ -147,6 +147,34 @@ def test_a_plan_is_approved_once_and_aborted_without_approval(
         expect(changes).to_contain_text("10% of the traffic", timeout=WAIT_MS)
 
 
+def test_a_version_that_is_kept_out_is_let_in_by_its_button(
+    company: Company, browser: Browser
+) -> None:
+    def post(path: str, **body: object) -> None:
+        path = f"/namespaces/test/rollouts/default{path}"
+        company.api("admin", "POST", path, service="pay", **body).raise_for_status()
+
+    def enabled() -> list[bool]:
+        return [each.enabled for each in registry.get("pay")]
+
+    headers = {"authorization": f"Bearer {company.tokens['admin']}"}
+    with (
+        company.connect("admin", namespace="test") as registry,
+        browser.new_context(extra_http_headers=headers) as context,
+    ):
+        registry.register("pay", host="127.0.0.1", port=1, version="v1")
+        post("", to="v2", grace_s=1)
+        registry.register("pay", host="127.0.0.1", port=2, version="v2")
+        post("/commands", command="abort")
+        wait_until(lambda: enabled() == [True, False], enabled, 120)
+        page = context.new_page()
+        page.goto(f"{company.url}/services/test/default/pay")
+        page.click("#rollout-admit-1", timeout=WAIT_MS)
+        page.click("#ask [value=yes]")
+        wait_until(lambda: all(enabled()), enabled, 120)
+        expect(page.locator("#rollout-kept-out")).to_have_count(0, timeout=WAIT_MS)
+
+
 def test_a_version_that_a_program_rejects_ends_its_rollout(
     company: Company, tmp_path: Path
 ) -> None:

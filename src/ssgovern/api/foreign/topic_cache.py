@@ -164,8 +164,8 @@ class CachedTopic(Generic[M]):
         self.on_dropped: list[Callable[[], None]] = []
         """Called when the cache ends or replaces the subscription."""
         self.used_s = 0.0
-        self.ports: dict[str, None] = {}
-        """The ports whose clients have used the subscription."""
+        self.readers: dict[str, dict[str, None]] = {}
+        """The ports whose clients have read each name; under "", those that were given all."""
         self.writes_shown = 0
         """How many writes the cache had noted when the copy was last found to lack none."""
         self._kind = kind
@@ -230,8 +230,10 @@ class CachedTopic(Generic[M]):
     def on_change(self, change: Change[ReceivedDocument]) -> None:
         """Notify listeners and observers."""
         self.changed_at = self._clock.tick()
+        key = ServiceKey(self.target.namespace, self.target.group, change.service)
+        if change.removed and self.copy_of(key).is_empty:
+            self.readers.pop(key.service, None)
         if self.listeners:
-            key = ServiceKey(self.target.namespace, self.target.group, change.service)
             upserted = self._kind.decoded(change.added + change.changed)
             removed = self._kind.decoded(change.removed)
             for listener in list(self.listeners):
@@ -275,9 +277,14 @@ class TopicCache(Generic[M]):
         return view
 
     def ports_of(self, key: ServiceKey) -> list[str]:
-        """Return the ports whose clients have recently read or follow a topic, or its group."""
+        """Return the ports whose clients have recently read or follow a topic."""
         found = self._topics.get(key), self._topics.get(Pattern(key.namespace, key.group, ""))
-        return sorted({port for each in found if each is not None for port in each.ports} - {""})
+        readers = [e.readers.get(name, {}) for e in found if e for name in ("", key.service)]
+        return sorted({port for each in readers for port in each} - {""})
+
+    def note_reader(self, topic: CachedTopic[M], name: str = "") -> None:
+        """Record that a client of this port was given a subscription's topics, or the named one."""
+        topic.readers.setdefault(name, {})[self._port] = None
 
     def __len__(self) -> int:
         return len(self._topics)
@@ -298,7 +305,10 @@ class TopicCache(Generic[M]):
         if found is None or not found.watch.is_loaded or found.watch.error is not None:
             return None
         self._use(found)
-        return None if self._lacks_write(found, key) else found.copy_of(key)
+        held = found.copy_of(key)
+        if not held.is_empty:
+            self.note_reader(found, key.service)
+        return None if self._lacks_write(found, key) else held
 
     async def group(self, namespace: str, group: str) -> CachedTopic[M]:
         """Follow all topics of a group. Raises as `follow` does."""
@@ -327,6 +337,8 @@ class TopicCache(Generic[M]):
             found = CachedTopic(target, self._kind, self._watches, self.clock)
             self._topics[target] = found
         self._use(found)
+        if not isinstance(target, Pattern):
+            self.note_reader(found)
         return found
 
     async def ready(self, topic: CachedTopic[M]) -> None:
@@ -375,7 +387,7 @@ class TopicCache(Generic[M]):
     # --- eviction --------------------------------------------------------------------------
 
     def _use(self, topic: CachedTopic[M]) -> None:
-        topic.used_s, topic.ports[self._port] = self._loop.time(), None
+        topic.used_s = self._loop.time()
         self._topics.move_to_end(topic.target)
 
     def _make_room(self, target: Target) -> None:

@@ -113,6 +113,8 @@ class Resolver:
         # allowed to read all of them.
         if not keys or not all(self._context.access.allows(principal, "read", key) for key in keys):
             return self._negative(query, name.domain, name.is_also_parent, over_tcp=over_tcp)
+        for key in keys:
+            self._context.service_cache.note_reader(group.followed, key.service)
         records = self._records(group, service, selector, query.type, name.domain)
         answers, additional = ([], ()) if records is None else records.rotated(self._draw())
         if not answers:

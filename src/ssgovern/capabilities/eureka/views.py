@@ -62,6 +62,8 @@ class Views:
     async def current(self, namespace: str) -> NamespaceView:
         """Return a view that includes all writes through this node. Raises UnavailableError."""
         followed = await self._cache.group(namespace, DEFAULT_GROUP)
+        # Eureka's clients fetch all applications, so each of them may call any.
+        self._cache.note_reader(followed)
         view = self._views.get(namespace)
         if view is None or view.followed is not followed:
             view = self._views[namespace] = NamespaceView(followed, self._wall_ms)

@@ -133,7 +133,11 @@ class InstanceFolders:
             self._context.check_read(caller, found.key)
             return Children(found.node, wire.texts(()))
         keys = self._services.get(place.folder, {})
-        if len(readable := self._readable(caller, keys)) < len(keys):
+        readable = self._readable(caller, keys)
+        assert self._topic is not None, "`ready` has been awaited"
+        for key in readable:
+            self._context.service_cache.note_reader(self._topic, key.service)
+        if len(readable) < len(keys):
             return with_children([n for n, each in listing.by_name.items() if each.key in readable])
         listing.encoded = listing.encoded or with_children(listing.by_name)
         return listing.encoded

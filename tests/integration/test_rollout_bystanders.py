@@ -1,0 +1,83 @@
+"""Who takes no part in a rollout: a lane's members, the node itself, and ports without callers."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from forked import run_forked
+from processes import NodeProcess, free_port
+from waiting import wait_until
+
+import ssgovern.blocking
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+class Place:
+    """A node with its collector, and with the ports of Eureka and Consul."""
+
+    def __init__(self, stack: ExitStack, folder: Path) -> None:
+        self.http_port, self.consul_port = free_port(), free_port()
+        ports = f"--http-port {self.http_port} --consul-port {self.consul_port}"
+        options = f"{ports} --telemetry-start always --telemetry-free-bytes 0"
+        node = NodeProcess(folder, *options.split(), "--eureka-port", str(free_port()))
+        node.start()
+        stack.callback(node.kill, signal.SIGTERM)
+        self._env = {**os.environ, "SS_GOVERN_SERVER": node.address, "SS_GOVERN_TIMEOUT": "60"}
+        self.registry = stack.enter_context(ssgovern.blocking.connect(node.address, timeout=60))
+        self.http = stack.enter_context(httpx.Client(trust_env=False, timeout=60))
+        asking = "telemetry", "services"
+        wait_until(lambda: not run_forked(*asking, env=self._env).returncode, node.said, 120)
+
+    def run(self, words: str, typed: str = "") -> None:
+        done = run_forked(*words.split(), env=self._env, typed=typed)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def rollout(self, service: str) -> Any:
+        path = f"api/v1/namespaces/default/services/default/{service}/rollout"
+        return self.http.get(f"http://127.0.0.1:{self.http_port}/{path}").raise_for_status().json()
+
+
+@pytest.fixture(scope="module")
+def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
+    with ExitStack() as stack:
+        yield Place(stack, tmp_path_factory.mktemp("node"))
+
+
+def test_a_warning_names_only_the_ports_at_which_the_service_was_read(place: Place) -> None:
+    for service in ("read", "unread"):
+        place.registry.register(service, host="127.0.0.1", port=1, version="v1")
+    consul = f"http://127.0.0.1:{place.consul_port}"
+    place.http.get(f"{consul}/v1/health/service/read").raise_for_status()
+    named = {}
+    for service in ("read", "unread"):
+        place.run(f"rollout start {service} --to v2")
+        warnings = place.rollout(service)["warnings"]
+        named[service] = [each["detail"] for each in warnings if each["kind"] == "callers"]
+    assert named == {"read": ["port consul"], "unread": []}
+
+
+def test_the_members_of_a_lane_are_neither_old_nor_disabled(place: Place) -> None:
+    """The lane selects them by a label of the user's own."""
+    place.run("rules apply -", "{kind: lane, name: qa, members: {team: qa}}")
+    for port, version in ((1, "v1"), (2, "v2"), (3, "dev"), (4, "v2")):
+        metadata = {"team": "qa"} if port > 2 else {}
+        place.registry.register(
+            "orders", host="127.0.0.1", port=port, version=version, metadata=metadata
+        )
+    place.run("rollout start orders --to v2")
+    assert place.rollout("orders")["old_versions"] == ["v1"]
+    place.run("rollout abort orders")
+
+    def disabled() -> list[int]:
+        return [each.port for each in place.registry.get("orders") if not each.enabled]
+
+    wait_until(lambda: bool(disabled()), disabled, 120)
+    assert disabled() == [2]
