@@ -19,6 +19,10 @@ _CALM = 10.0
 """A step passes only while every mean score is below this."""
 _SLOWER, _SLOWER_MS = 1.25, 5.0
 """A call is slow if it exceeds the old version's p95 both by this factor and by this time."""
+_COLD_SLOWER, _COLD_SLOWER_MS = 3.0, 25.0
+"""The same while the new instances warm up."""
+_WARM_UP_CALLS = 500
+"""The calls that warm an instance up. A JVM compiles its code after hundreds, whatever the time."""
 _LATENCY_CALLS_MIN = 20
 """The old version has no p95 with fewer calls."""
 _DOUBTFUL_SHARE = 0.1
@@ -238,13 +242,18 @@ class Tally(Record):
             old.add(interval.old)
             self.old.add(interval.old)
         if self.old.served >= _LATENCY_CALLS_MIN and "slow" not in given.ignored:
-            p95_ms = self.old.p95_ms
-            slow_ms = max(p95_ms * _SLOWER, p95_ms + _SLOWER_MS)
+            slow_ms = self._slow_ms(given.new_instances)
             for each in (new, old):
                 each.slow = sum(n for took_ms, n in each.latencies.items() if took_ms > slow_ms)
             self.new.slow += new.slow
             self.old.slow += 0 if self.baseline_until_ms else old.slow
         return new, old
+
+    def _slow_ms(self, new_instances: int) -> float:
+        is_cold = self.new.calls < _WARM_UP_CALLS * new_instances
+        factor, more_ms = (_COLD_SLOWER, _COLD_SLOWER_MS) if is_cold else (_SLOWER, _SLOWER_MS)
+        p95_ms = self.old.p95_ms
+        return max(p95_ms * factor, p95_ms + more_ms)
 
     def _has_signs(self, interval: Interval) -> bool:
         is_comparable = self.baseline_has_signs or not self.baseline_until_ms

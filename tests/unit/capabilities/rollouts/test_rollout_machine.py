@@ -181,6 +181,18 @@ def test_a_slow_spell_before_the_first_share_does_not_excuse_a_slow_version() ->
     assert run.causes() == ["slow"]
 
 
+@pytest.mark.parametrize(("took_ms", "while_cold"), [(10.0, []), (150.0, ["slow"])])
+def test_a_version_may_be_a_little_slow_until_calls_have_warmed_it(
+    took_ms: float, while_cold: list[str]
+) -> None:
+    """At a small share, a JVM takes minutes to get the calls after which it compiles its code."""
+    run, old = Run(steps=[5, "confirm"]), Calls(200, 0, {2.5: 200})
+    run.wait(120, Calls(10, 0, {took_ms: 10}), old)
+    assert run.causes() == while_cold
+    run.wait(1_200, Calls(10, 0, {took_ms: 10}), old)
+    assert run.causes()[0] == "slow"
+
+
 # --- signs ---------------------------------------------------------------------------------
 
 
