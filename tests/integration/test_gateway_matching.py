@@ -122,6 +122,28 @@ def test_a_guard_on_a_query_holds_for_every_spelling(gateway: Gateway) -> None:
         assert gateway.status(f"/a?{query}") == status, query
 
 
+@pytest.mark.parametrize(
+    ("written", "sent"),
+    [
+        ("q: a%20b", "q=a%20b"),
+        ("q: a+b", "q=a+b"),
+        ("q: a+b", "q=a%2Bb"),
+        ("q: '%E8%AE%A2*'", "q=%E8%AE%A2%E5%8D%95"),
+        ("q: '*%2A'", "q=a%2A"),
+        ("q: '~[a-z%20]+%40x'", "q=a%40x"),
+        ("a%5B%5D: b", "a%5B%5D=b"),
+    ],
+)
+def test_a_query_may_be_written_as_it_is_sent(gateway: Gateway, written: str, sent: str) -> None:
+    """Entries from before queries were decoded have that form."""
+    documents = documents_of(f"{HEAD}- {{match: {{query: {{{written}}}}}, forward: orders}}")
+    assert gateway.load(documents) == []
+    for query, status in ((sent, 200), ("q=ab", 404)):
+        request = request_from(path=f"/?{query}")
+        explained = explain_entry(rules_for("gateway", documents, 0), "gateway", "shop", request)
+        assert (gateway.status(f"/?{query}"), bool(explained.service)) == (status, status == 200)
+
+
 def test_an_encoded_prefix_is_stripped_in_either_case(gateway: Gateway) -> None:
     """Otherwise the entry would match, and the service would receive the prefix."""
     gateway.load(f"{HEAD}- {{match: {{path: /订/*}}, forward: orders, strip: /%E8%AE%A2}}")

@@ -38,7 +38,7 @@ def check_entry(entry: EntryRule) -> None:
             _check_spelling(match)
             if any(re2.program_size(each) > _PROGRAM_MAX for each in _expressions(match)):
                 raise ValueError("its patterns are too large for Envoy: use fewer or shorter ones")
-        if _most_routes(entry.match)[0] > re2.ROUTES_MAX:
+        if _most_routes(in_any_spelling(entry.match))[0] > re2.ROUTES_MAX:
             raise ValueError(f"it may need more than {re2.ROUTES_MAX} of Envoy's routes: divide it")
     except ValueError as error:
         raise RuleSyntaxError(str(error), *at, "match") from None
@@ -62,11 +62,11 @@ def _check_spelling(match: Match) -> None:
 
 def _expressions(match: Match) -> Iterator[str]:
     """Yield expressions that are about as large as those which Envoy gets."""
-    paths = in_any_spelling(Match(path=match.path)).path
-    for patterns in (paths, match.rpc, match.method, *(each for _, each in match.headers)):
+    spelled = in_any_spelling(Match(path=match.path, query=match.query))
+    for patterns in (spelled.path, match.rpc, match.method, *(each for _, each in match.headers)):
         texts = [re.escape(each) for each in patterns if not _regexes((each,))]
         yield "|".join([*texts, *map(re2.over_bytes, _regexes(patterns))])
-    yield from (raw_values.query_value(patterns).lenient for _, patterns in match.query)
+    yield from (raw_values.query_value(patterns).lenient for _, patterns in spelled.query)
     for name, patterns in match.cookies:
         yield raw_values.first_cookie(name, raw_values.cookie_value(patterns))
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from urllib.parse import quote, unquote
+from urllib.parse import quote, unquote, unquote_plus
 
 from ssgovern.capabilities.rules.language.matching import (
     WILDCARD,
@@ -21,6 +21,7 @@ from ssgovern.capabilities.rules.language.model import (
     Authentication,
     EntryRule,
     Match,
+    Patterns,
     captured_path,
     path_prefixes,
 )
@@ -31,6 +32,9 @@ _NEVER_MEANT = r"%(0[0-9a-dA-D]|2[eE])"
 MISLEADING = rf".*(%5[cC]|{_NEVER_MEANT}|(/|%2[fF])\.\.?($|[/;%])).*"
 """Paths that `odd-paths` does not admit, since a server may read them as leading upwards."""
 _VARYING = re.compile("(%[0-9][a-fA-F]|%[a-fA-F][0-9a-fA-F])")
+_ESCAPE = "\\"
+_IN_EXPRESSION = re.compile(r"((?:%[0-9a-fA-F]{2})+|\\\+)|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]")
+"""Its group is encoded text in a regular expression. It also fits what only looks like that."""
 _NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
 NEEDLESS_ESCAPE = "%(2[dDeE]|3[0-9]|[46][1-9a-fA-F]|[57][0-9aA]|5[fF]|7[eE])"
 PLAIN_HOST = r"([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?"
@@ -138,13 +142,42 @@ def encoded(match: Match) -> Match:
 
 
 def in_any_spelling(match: Match) -> Match:
-    """Return a match that fits a path's escapes in either case: curl writes `%e8` for `%E8`."""
+    """Return a match that fits a path's escapes in either case: curl writes `%e8` for `%E8`.
+
+    Its query may be written as clients send it, too.
+    """
     return replace(
         match,
         path=tuple(map(_in_any_spelling, encoded(Match(path=match.path)).path)),
+        query=tuple((_decoded(name), _or_decoded(each)) for name, each in match.query),
         any=tuple(map(in_any_spelling, match.any)),
         not_=match.not_ and in_any_spelling(match.not_),
     )
+
+
+def _decoded(text: str) -> str:
+    try:
+        return unquote_plus(text, errors="strict")
+    except UnicodeDecodeError:
+        return text
+
+
+def _or_decoded(patterns: Patterns) -> Patterns:
+    """Return the patterns of a query's value, and the meanings of those that look encoded."""
+
+    def decoded(pattern: str) -> str:
+        if pattern[:1] == "~":
+            return _IN_EXPRESSION.sub(
+                lambda e: f"(?:{re.escape(_decoded(e[0].lstrip(_ESCAPE)))})" if e[1] else e[0],
+                pattern,
+            )
+        if pattern[:1] == "!" or _decoded(pattern) == pattern:
+            return pattern
+        if pattern.endswith("*"):
+            return f"~(?s){re.escape(_decoded(pattern[:-1]))}.*"
+        return f"~(?s){'.*' * (pattern[0] == '*')}{re.escape(_decoded(pattern.removeprefix('*')))}"
+
+    return tuple(dict.fromkeys((*patterns, *map(decoded, patterns))))
 
 
 def _in_any_spelling(pattern: str) -> str:
