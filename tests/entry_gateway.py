@@ -55,7 +55,7 @@ class Reply(NamedTuple):
 
     @property
     def seen(self) -> dict[str, Any]:
-        """The headers that the service received, and its `path`."""
+        """The headers that the service received, its `path` and its `instance`."""
         assert self.status == 200, self
         return dict(json.loads(self.body))
 
@@ -66,6 +66,8 @@ class Gateway:
     def __init__(self, envoy: Served, directory: Path) -> None:
         self.envoy, self.directory = envoy, directory
         self.port, self.tls_port, self.served_port = free_port(), free_port(), free_port()
+        self.spare_ports = [free_port() for _ in range(3)]
+        """The server answers at these too, for tests that need several instances."""
         self.compiler = RuleCompiler(ProxyIdentity(kind="gateway", service="gateway"))
         self.log = directory / "access.log"
         self.trusted: tuple[str, ...] = ()
@@ -148,7 +150,11 @@ class Gateway:
             await stream.write(b"data: second\n\n")
             return stream
         seen = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
-        more = {"path": request.raw_path, "size": len(await request.content.read())}
+        more: dict[str, object] = {
+            "path": request.raw_path,
+            "size": len(await request.content.read()),
+        }
+        more["instance"] = request.transport and request.transport.get_extra_info("sockname")[1]
         own = {"x-powered-by": "test", "vary": "Cookie", "access-control-allow-credentials": "true"}
         own["access-control-allow-origin"] = "*"
         return web.json_response(seen | more, headers=own, status=206 if "range" in seen else 200)
@@ -159,7 +165,8 @@ def running_gateway(directory: Path) -> Iterator[Gateway]:
     async def start() -> web.ServerRunner:
         runner = web.ServerRunner(web.Server(gateway.serve), shutdown_timeout=0.1)
         await runner.setup()
-        await web.TCPSite(runner, "127.0.0.1", gateway.served_port).start()
+        for port in (gateway.served_port, *gateway.spare_ports):
+            await web.TCPSite(runner, "127.0.0.1", port).start()
         return runner
 
     with running_envoy() as envoy:

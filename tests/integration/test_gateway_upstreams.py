@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -98,6 +100,28 @@ def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
         authority.write_text("no certificate")
         refusal = site.run(f"gateway --port {free_port()} --upstream-ca {authority}", code=2)
         assert "holds no certificate" in refusal
+
+
+def test_a_time_out_ends_only_the_requests_of_its_own_entry() -> None:
+    """A URL may also be one of several sides, with its own host and path."""
+    with running_site() as site, socket.create_server(("127.0.0.1", 0)) as slow:
+        url, port = f"http://127.0.0.1:{slow.getsockname()[1]}", free_port()
+        site.start("gateway", "--port", port, "--concurrency", 1).says("serves")
+        with echoing(site.path) as plain, ThreadPoolExecutor() as pool:
+            sides = ", ".join(f"{{to: 'http://127.0.0.1:{plain}/{e}', weight: 1}}" for e in "ab")
+            site.apply(f"""{HEAD}
+- {{match: {{path: /short}}, forward: '{url}', timeout: 50ms}}
+- {{match: {{path: /long}}, forward: '{url}'}}
+- {{forward: [{sides}], timeout: 1m}}""")
+            patient = pool.submit(get, port, "/long")
+            slow.settimeout(60)
+            with slow.accept()[0] as waiting:
+                assert waiting.recv(10_000).startswith(b"GET /long")
+                assert get(port, "/short")[0] == 504
+                waiting.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+                assert patient.result()[0] == 200
+            answers = {get(port, "/x")[1] for _ in range(40)}
+            assert answers == {f"- 127.0.0.1:{plain} /{each}/x" for each in "ab"}
 
 
 @pytest.mark.parametrize(

@@ -70,6 +70,9 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     if redirect := entry.redirect:
         to = _location(entry, redirect, host, path)
         return _answered(steps, "answer", f"the gateway redirects to {to}", entry.id)
+    steps += (ExplainedStep(step, outcome, entry.id) for step, outcome in _forwarding(entry))
+    if entry.sides:
+        entry, _ = max(zip(entry.branches, entry.sides, strict=True), key=lambda e: e[1].weight)
     inner, query = (
         meaning.forwarded_path(entry, path),
         meaning.filled_query(entry.rewrite_query, entry, path),
@@ -116,6 +119,19 @@ def explain_forwarding(
         for gap in (found if name in named else ())
     ]
     return Explanation((*entrance.explanation.steps, *steps, *notes), result)
+
+
+def _forwarding(entry: EntryRule) -> Iterator[tuple[str, str]]:
+    if entry.body_bytes_max:
+        yield "body", f"at most {entry.body_bytes_max:,} bytes; a larger one gets 413"
+    if total := sum(each.weight for each in entry.sides):
+        pairs = zip(entry.sides, entry.branches, strict=True)
+        shares = ", ".join(f"{100 * side.weight / total:.4g}% to {e.target}" for side, e in pairs)
+        yield "weights", f"{shares}; the next steps follow the largest share"
+    if entry.sticky:
+        yield "sticky", "a cookie keeps the client at the instance that answered first"
+    if entry.timeout_s:
+        yield "timeout", f"a URL has {entry.timeout_s:g}s to answer; then the client gets 504"
 
 
 def _location(entry: EntryRule, redirect: Redirection, host: str, path: str) -> str:

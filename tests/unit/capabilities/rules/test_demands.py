@@ -186,6 +186,14 @@ def test_an_entry_for_a_url_needs_a_right_that_no_team_has() -> None:
     assert needed(entry) == ["config-publish @ssg-all/ssg-rules.entry.yaml"]
 
 
+def test_an_entry_with_weights_needs_the_right_to_each_side() -> None:
+    """Also to one without a share, so that the refusal does not come in the midst of a change."""
+    sides = "[{to: shop, weight: 1}, {to: pay, weight: 0}, {to: 'http://a.test', weight: 1}]"
+    assert needed(f"{{kind: entry, service: gateway, rules: [{{forward: {sides}}}]}}") == [
+        f"config-publish @{each}/ssg-rules.entry.yaml" for each in ("shop", "pay", "ssg-all")
+    ]
+
+
 def test_a_lane_needs_its_entrances_and_all_services_for_other_members() -> None:
     """Members without the label `lane` leave the baseline of every service."""
     lane = "{kind: lane, name: a, enter: [{at: %s}], members: %s}"

@@ -8,6 +8,7 @@ from dataclasses import replace
 from ssgovern.capabilities.proxy.agent.hosts import HostNames
 from ssgovern.capabilities.proxy.agent.steering import Composition, Steering
 from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
+from ssgovern.capabilities.proxy.entries.forwarding import callee_of, compile_server
 from ssgovern.capabilities.proxy.entries.gateway import (
     GatewayOptions,
     compile_gateway,
@@ -15,7 +16,7 @@ from ssgovern.capabilities.proxy.entries.gateway import (
 )
 from ssgovern.capabilities.proxy.reporting.settings import counted_by_entry, traced
 from ssgovern.capabilities.proxy.xds.resources import keyed
-from ssgovern.capabilities.rules.language.model import NO_RULES, ForwardAddress, RuleSet
+from ssgovern.capabilities.rules.language.model import ForwardAddress, RuleSet
 from ssgovern.model import Instance
 
 
@@ -41,7 +42,8 @@ class GatewayLayout:
         """Begin to fetch keys and to look up hosts. Return the services that the entries name."""
         entries = (*rules.entries, *in_force.entries)
         self._credentials.want(replace(rules, entries=entries))
-        self._servers = {e.target: _instance_at(e.address) for e in entries if e.address}
+        branches = (each for entry in entries for each in entry.branches)
+        self._servers = {e.target: _instance_at(e.address) for e in branches if e.address}
         self._hosts.follow(self._on_change, self._servers.values())
         return services_named(rules)
 
@@ -53,10 +55,11 @@ class GatewayLayout:
 
     def compose(self, steering: Steering) -> Composition:
         """Return the listeners, the route table and what they refer to."""
+        branches = (each for entry in steering.rules.entries for each in entry.branches)
         servers = {
-            origin: steering.compiler.service(origin, NO_RULES, resolved)
-            for origin, each in self._servers.items()
-            if (resolved := self._hosts.resolved([each]))
+            name: compile_server(steering.compiler, each, resolved)
+            for name, each in {callee_of(e): e for e in branches if e.address}.items()
+            if (resolved := self._hosts.resolved([self._servers[each.target]]))
         }
         made = compile_gateway(
             self._options,

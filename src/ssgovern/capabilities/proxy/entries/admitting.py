@@ -22,13 +22,14 @@ from ssgovern.capabilities.proxy.compiling.model import (
     extension,
 )
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, key_set_of
+from ssgovern.capabilities.proxy.entries.forwarding import affinity_settings, callee_of
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.entries import captures_of, encoded_path, header_value_of
 from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
-BACK = "ssg-back"
+BACK, AFFINITY = "ssg-back", "ssg-affinity"
 """The names of the filters."""
 
 
@@ -114,6 +115,8 @@ def filter_settings(entry: model.EntryRule, credentials: Credentials) -> Resourc
         found[ORIGIN] = ENABLED
     if entry.rewrites_back:
         found[BACK] = ENABLED
+    if entry.sticky and entry.target:
+        found[AFFINITY] = affinity_settings(entry)
     if entry.compress:
         found[GZIP] = ENABLED
     if changes := _response_changes(entry):
@@ -175,11 +178,11 @@ def cors_settings(policy: model.CorsPolicy) -> Resource:
 def script_metadata(
     entry: model.EntryRule, callees: Mapping[str, CompiledService], *, is_behind_proxies: bool
 ) -> Resource:
-    """Return the route's metadata, from which `entry.lua` reads the entry."""
+    """Return what `entry.lua` reads of an entry without sides."""
     auth, edits = entry.auth, entry.request_headers
-    if entry.address and entry.target not in callees:
+    if entry.address and callee_of(entry) not in callees:
         raise ClosedEntryError(f"{entry.address.host} has no address")
-    for service in (entry.target, auth.ask.service if auth.ask else ""):
+    for service in (entry.forward, auth.ask.service if auth.ask else ""):
         if service and service not in callees:
             raise ClosedEntryError(f"the instances and rules of {service} are not known yet")
     told: Resource = {"name": header_value_of(entry.id), "is_behind_proxies": is_behind_proxies}
@@ -210,8 +213,10 @@ def script_metadata(
     if entry.rewrites_back and (prefixes := model.swapped_prefixes(entry)):
         outer, inner = map(encoded_path, prefixes)
         told["back"] = {"outer": outer, "inner": inner}
+    if entry.body_bytes_max:
+        told["body_bytes_max"] = entry.body_bytes_max
     told |= _action(entry)
-    return {"filter_metadata": {SCRIPT: {"id": digest(told), "entry": told}}}
+    return {"id": digest(told), "entry": told}
 
 
 def _action(entry: model.EntryRule) -> Resource:
@@ -229,10 +234,10 @@ def _action(entry: model.EntryRule) -> Resource:
         changes = {"scheme": redirect.scheme, "port": str(redirect.port or "")}
         told |= {name: each for name, each in changes.items() if each}
         return told | (_template(entry, path or "/", redirect.query) if redirect.to else {})
+    to = domain_of(callee_of(entry))
     if entry.rewrite:
-        template = _template(entry, entry.rewrite, entry.rewrite_query)
-        return {"to": domain_of(entry.target), **template}
-    return {"to": domain_of(entry.target), **({"strip": entry.strip} if entry.strip else {})}
+        return {"to": to, **_template(entry, entry.rewrite, entry.rewrite_query)}
+    return {"to": to, **({"strip": entry.strip} if entry.strip else {})}
 
 
 def _as_pattern(text: str) -> str:

@@ -175,6 +175,16 @@ local function is_admitted(request, headers, entry)
   return not entry.ask or ask(request, headers, entry.ask)
 end
 
+-- A body of unknown length is held back. Envoy answers 413 if it outgrows the route's buffer.
+local function is_too_large(request, bytes_max)
+  local headers = request:headers()
+  local length = headers:get("content-length")
+  if length then return tonumber(length) > bytes_max end
+  if headers:get("upgrade") and headers:get(":method") == "GET" then return false end
+  local body = request:body()
+  return body and body:length() > bytes_max
+end
+
 -- Escapes may be in either case.
 local function is_under(path, prefix)
   local start = (path .. "/"):sub(1, #prefix + 1)
@@ -240,6 +250,11 @@ local entries = setmetatable({}, {__mode = "v"})
 function envoy_on_request(request)
   local metadata = request:metadata()
   local id = metadata:get("id")
+  if not id then
+    -- An entry with weights has no metadata: each of its sides has a context instead.
+    metadata = request:filterContext()
+    id = metadata:get("id")
+  end
   if not id then return refuse(request, "404", "No entry matches this request.") end
   local entry, headers = entries[id] or metadata:get("entry"), request:headers()
   entries[id] = entry
@@ -249,6 +264,9 @@ function envoy_on_request(request)
   if entry.reserved then remove_forged(headers, entry.reserved) end
   if not is_admitted(request, headers, entry) then return end
   if entry.answer then return request:respond(entry.answer, entry.body) end
+  if entry.body_bytes_max and is_too_large(request, entry.body_bytes_max) then
+    return refuse(request, "413", "The request's body is too large.")
+  end
 
   headers = request:headers()
   if entry.back then name_way_back(request, headers, entry) end

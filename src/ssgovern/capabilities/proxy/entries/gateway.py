@@ -25,8 +25,9 @@ from ssgovern.capabilities.proxy.compiling.model import (
     CompiledGuard,
     CompiledService,
     Resource,
+    extension,
 )
-from ssgovern.capabilities.proxy.entries import admitting
+from ssgovern.capabilities.proxy.entries import admitting, forwarding
 from ssgovern.capabilities.proxy.entries.credentials import Credentials
 from ssgovern.capabilities.proxy.entries.listeners import (
     HOST_HEADER,
@@ -40,8 +41,6 @@ from ssgovern.capabilities.rules.language.model import ALWAYS, EntryRule, Match,
 
 __all__ = ["GatewayOptions", "GatewayResources", "compile_gateway", "services_named"]
 
-_NOWHERE = {"cluster": "ssg-closed"}
-"""Envoy answers 503 for a cluster that does not exist. It would skip CORS for a fixed answer."""
 _CLOSED = "This entry is not available."
 _AMBIGUOUS = "The path is ambiguous."
 
@@ -63,10 +62,18 @@ class _EntryRoutes(NamedTuple):
     """Routes that keep other spellings of a barrier's paths from later entries."""
 
 
+class _Way(NamedTuple):
+    """A route for each of an entry's matches."""
+
+    tests: list[Resource]
+    """Of headers, beyond the match."""
+    fields: Resource
+
+
 def services_named(rules: RuleSet) -> set[str]:
     """Return the services that the entries forward to or ask."""
     asked = {each.auth.ask.service for each in rules.entries if each.auth.ask}
-    return asked | {each.forward for each in rules.entries if each.forward}
+    return asked | {e.forward for entry in rules.entries for e in entry.branches if e.forward}
 
 
 def compile_gateway(
@@ -91,7 +98,8 @@ def compile_gateway(
         for entry, rival in meaning.odd_path_entries(entries)
         if rival
     )
-    forwarded = sorted({each.target for each in rules.entries} & callees.keys())
+    named = {forwarding.callee_of(each) for entry in rules.entries for each in entry.branches}
+    forwarded = sorted(named & callees.keys())
     table = {
         **TABLE,
         **guard.table,
@@ -178,7 +186,7 @@ def _compile_entry(
     callees: Mapping[str, CompiledService],
     credentials: Credentials,
 ) -> tuple[_EntryRoutes, str]:
-    """Return an entry's routes, and why they only answer 503, if they do."""
+    """Return an entry's routes, and why they answer 503, if they do."""
     problem = entry.fault
     try:
         matches, similar = _matches_of(entry, entry.match)
@@ -188,11 +196,13 @@ def _compile_entry(
     lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
     if not problem:
         try:
-            routes = list(_routes(entry, matches, options, callees, credentials))
+            settings = admitting.filter_settings(entry, credentials)
+            ways, problem = _ways(entry, options, callees, credentials)
         except admitting.ClosedEntryError as error:
             problem = str(error)
         else:
-            return _EntryRoutes(routes, lookalikes), ""
+            routes = list(_routes(entry, matches, options, settings, ways))
+            return _EntryRoutes(routes, lookalikes), problem
     return _EntryRoutes([_refusal(each, 503, _CLOSED) for each in matches], lookalikes), problem
 
 
@@ -231,31 +241,67 @@ def _testable_part(entry: EntryRule) -> Match:
     return kept
 
 
+def _ways(
+    entry: EntryRule,
+    options: GatewayOptions,
+    callees: Mapping[str, CompiledService],
+    credentials: Credentials,
+) -> tuple[list[_Way], str]:
+    """Return the ways of an entry's requests, and why a side answers 503, if one does."""
+
+    def settings_of(branch: EntryRule) -> tuple[Resource, Resource]:
+        is_behind = bool(options.trusted_proxies)
+        told = admitting.script_metadata(branch, callees, is_behind_proxies=is_behind)
+        settings = admitting.filter_settings(branch, credentials)
+        if callee := forwarding.callee_of(branch):
+            # Envoy decides by a request's first route which filters it passes.
+            settings |= callees[callee].host.get("typed_per_filter_config", {})
+        return told, settings
+
+    if not entry.sides:
+        told, settings = settings_of(entry)
+        metadata = {"filter_metadata": {admitting.SCRIPT: told}}
+        fields = {"route": forwarding.NOWHERE, "typed_per_filter_config": settings}
+        return [_Way([], fields | {"metadata": metadata})], ""
+    ways, drawn, problem = [], [], ""
+    for side, branch in zip(entry.sides, entry.branches, strict=True):
+        if not side.weight:
+            continue
+        try:
+            told, settings = settings_of(branch)
+        except admitting.ClosedEntryError as error:
+            problem = f"{error} (only for the share of {branch.target})"
+            drawn.append((side.weight, {admitting.SCRIPT: DISABLED}))
+            continue
+        context = extension("filters.http.lua.v3.LuaPerRoute", filter_context=told)
+        drawn.append((side.weight, settings := settings | {admitting.SCRIPT: context}))
+        if entry.sticky:
+            fields = {"route": forwarding.NOWHERE, "typed_per_filter_config": settings}
+            ways.append(_Way([forwarding.has_cookie_of(branch)], fields))
+    return [*ways, _Way([], {"route": forwarding.drawing(drawn)})], problem
+
+
 def _routes(
     entry: EntryRule,
     matches: list[Resource],
     options: GatewayOptions,
-    callees: Mapping[str, CompiledService],
-    credentials: Credentials,
+    settings: Resource,
+    ways: Sequence[_Way],
 ) -> Iterator[Resource]:
-    is_behind = bool(options.trusted_proxies)
-    metadata = admitting.script_metadata(entry, callees, is_behind_proxies=is_behind)
-    settings = admitting.filter_settings(entry, credentials)
-    if entry.target:
-        # Envoy decides by a request's first route which filters it passes.
-        settings |= callees[entry.target].host.get("typed_per_filter_config", {})
     if entry.cors and (entry.match.method or entry.match.headers or entry.match.cookies):
         # A preflight has neither the method nor the headers of the request that it announces.
         announced = ("access-control-request-method", entry.match.method or ("*",))
         preflight = Match(method=("OPTIONS",), path=entry.match.path, headers=(announced,))
         for each in _matches(preflight):
             only_cors = {admitting.CORS: settings[admitting.CORS]}
-            yield {"match": each, "route": _NOWHERE, "typed_per_filter_config": only_cors}
+            yield {"match": each, "route": forwarding.NOWHERE, "typed_per_filter_config": only_cors}
+    held = {"request_body_buffer_limit": entry.body_bytes_max} if entry.body_bytes_max else {}
     for each in matches:
         if entry.https_only:
             yield from _to_https(each, options.tls_port)
-        route = {"name": entry.id, "metadata": metadata, "typed_per_filter_config": settings}
-        yield {"match": each, "route": _NOWHERE, **route}
+        for tests, fields in ways:
+            match = each | {"headers": [*each["headers"], *tests]}
+            yield {"match": match, "name": entry.id, **fields, **held}
 
 
 def _to_https(match: Resource, tls_port: int | None) -> Iterator[Resource]:

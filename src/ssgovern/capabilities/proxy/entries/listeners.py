@@ -151,6 +151,7 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
             compressor_library=gzip,
             response_direction_config=whole,
         ),
+        fixed(admitting.AFFINITY, "stateful_session.v3.StatefulSession"),
         fixed(admitting.HEADERS, "header_mutation.v3.HeaderMutation"),
         fixed(admitting.BACK, "lua.v3.Lua", default_source_code=admitting.back_script()),
         fixed(admitting.CORS, "cors.v3.Cors"),

@@ -101,10 +101,13 @@ class ProxyTally:
     def add_received(self, grown: Mapping[str, Responses], entries: Iterable[str]) -> None:
         """Count the requests that the proxy received, under their entry if they were forwarded."""
         every = grown.get("http.gateway") or grown.get("http.inbound") or Responses()
-        forwarded = {group.partition(".vcluster.")[2]: each for group, each in grown.items()}
+        # An entry with weights is counted at each of its services.
+        forwarded: dict[str, list[Responses]] = {}
+        for group, each in grown.items():
+            forwarded.setdefault(group.partition(".vcluster.")[2], []).append(each)
         cells = every.cells.copy()
         for entry in entries if grown else ():
-            if (found := forwarded.get(digest(entry))) is not None:
+            for found in forwarded.get(digest(entry), ()):
                 self._add_received(entry, found.classes, found.cells)
                 self._ahead += found.classes
                 cells -= found.cells

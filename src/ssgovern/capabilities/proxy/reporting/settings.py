@@ -84,7 +84,9 @@ def counted_by_entry(
     clusters: dict[str, list[Resource]] = {}
     for each in entries:
         test = {"name": ENTRY_HEADER, "string_match": {"exact": quote(each.id, "#")}}
-        clusters.setdefault(each.forward, []).append({"name": digest(each.id), "headers": [test]})
+        counted = {"name": digest(each.id), "headers": [test]}
+        for branch in each.branches:
+            clusters.setdefault(branch.forward, []).append(counted)
     return {
         name: replace(each, host={**each.host, "virtual_clusters": clusters.get(name, [])})
         for name, each in callees.items()

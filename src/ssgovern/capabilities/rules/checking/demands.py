@@ -54,16 +54,15 @@ def demands_of(
     earlier = [rule for each in stored for rule in each.rules]
     for rule in document.rules:
         if isinstance(rule, EntryRule):
-            if rule.forward:
-                yield Demand(f"{rule.id} forwards to {rule.forward}", to_manage(rule.forward))
+            # An address may be that of any service, or of anything else in the network.
+            every = item._replace(service=DocumentName(EVERY_SERVICE, "entry").item)
+            for branch in (each for each in rule.branches if each.target):
+                rights = ((_PUBLISH, every),) if branch.address else to_manage(branch.forward)
+                yield Demand(f"{rule.id} forwards to {branch.target}", rights)
             if _takes_all_odd_paths(rule) and not any(map(_takes_all_odd_paths, earlier)):
                 # It would take them from hosts that are added later, too.
                 why = f"{rule.id} admits odd paths at every host (give it `hosts` or a path)"
                 yield Demand(why, ((_PUBLISH, item._replace(service="@ssg-all/*")),))
-            if rule.address:
-                # An address may be that of any service, or of anything else in the network.
-                every = item._replace(service=DocumentName(EVERY_SERVICE, "entry").item)
-                yield Demand(f"{rule.id} forwards to {rule.target}", ((_PUBLISH, every),))
             if ask := rule.auth.ask:
                 yield Demand(f"{rule.id} asks {ask.service}", to_read(ask.service))
         elif isinstance(rule, LaneRule):

@@ -30,16 +30,18 @@ def exposures(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
     guarded: dict[str, list[tuple[EntryRule, str, str]]] = {}
     for guard in filter(meaning.is_barrier, entries):
         for example in filter(may_fit[id(guard)], _examples(guard)):
-            inner = meaning.forwarded_path(guard, example)
-            guarded.setdefault(guard.target, []).append((guard, example, inner))
+            for branch in guard.branches:
+                inner = meaning.forwarded_path(branch, example)
+                guarded.setdefault(branch.target, []).append((guard, example, inner))
     steps = 0
-    for opened in (each for each in entries if each.target and not meaning.is_barrier(each)):
+    unguarded = (each for each in entries if not meaning.is_barrier(each))
+    for opened, branch in ((e, b) for e in unguarded for b in e.branches if b.target):
         warnings: dict[str, str] = {}
-        for guard, example, inner in guarded.get(opened.target, ()):
+        for guard, example, inner in guarded.get(branch.target, ()):
             if (steps := steps + 1) > _STEPS_MAX:
                 yield opened, f"{opened.id} and later entries were not compared: there are too many"
                 return
-            sources = filter(may_fit[id(opened)], _sources(opened, inner))
+            sources = filter(may_fit[id(opened)], _sources(branch, inner))
             for outer, host in product(sources, opened.hosts or (meaning.ANY_HOST,)):
                 steps += len(entries)
                 tried = meaning.entries_at(host, entries)
@@ -51,7 +53,7 @@ def exposures(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
                     warnings.setdefault(
                         guard.id,
                         f"{opened.id} is open, and passes {url} to "
-                        f"{opened.target} as {inner}, which {guard.id} guards: narrow its path, "
+                        f"{branch.target} as {inner}, which {guard.id} guards: narrow its path, "
                         "or guard it too",
                     )
         yield from ((opened, each) for each in warnings.values())

@@ -56,7 +56,8 @@ async def _mismatches(
     now_s: float,
 ) -> list[str]:
     if document.kind == "entry":
-        named = (e.forward for e in document.rules if isinstance(e, EntryRule) and e.forward)
+        entries = (each for each in document.rules if isinstance(each, EntryRule))
+        named = (each.forward for entry in entries for each in entry.branches if each.forward)
         absent = dict.fromkeys(e for e in named if (group, e) not in (k[1:] for k in services))
         return [_unknown(each, group, services) for each in absent]
     service, selects = document.service, selects_instances(document, now_s)

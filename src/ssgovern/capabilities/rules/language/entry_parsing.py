@@ -27,12 +27,14 @@ from ssgovern.capabilities.rules.language.values import (
     record,
     several,
     shaped,
+    size,
     text,
     whole,
 )
 
 FIRST = -1_000_001
 """An `order` that comes before that of every valid rule."""
+_SIDES_MAX = 16
 _OWN_HEADERS = ("ssg-", "x-envoy-", "service-lane")
 _FRAMING = ("content-length", "transfer-encoding", "connection", "upgrade", "te")
 _LABEL = "[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?"
@@ -210,22 +212,70 @@ def _short(read: Read[Any], field: str) -> Read[Any]:
     return lambda value: read(value if isinstance(value, dict) else {field: value})
 
 
-def _entry(**given: Any) -> model.EntryRule:
-    if len(actions := [each for each in ("forward", "answer", "redirect") if each in given]) != 1:
-        raise RuleSyntaxError("an entry needs exactly one of 'forward', 'answer' and 'redirect'")
-    fields = {"address" if isinstance(v, model.ForwardAddress) else n: v for n, v in given.items()}
-    fields["rewrite"], _, fields["rewrite_query"] = given.get("rewrite", "").partition("?")
-    rule = model.EntryRule(**fields.pop("headers", {}), **fields)
-    if rule.strip and rule.rewrite:
-        raise RuleSyntaxError("'strip' and 'rewrite' exclude each other: remove one")
-    for name in ("strip", "rewrite"):
-        if name in given and actions != ["forward"]:
+def _sides(read_target: Read[str | model.ForwardAddress]) -> Read[tuple[model.ForwardSide, ...]]:
+    def side(to: str | model.ForwardAddress, weight: int) -> model.ForwardSide:
+        if isinstance(to, str):
+            return model.ForwardSide(forward=to, weight=weight)
+        return model.ForwardSide(address=to, weight=weight)
+
+    def read(value: object) -> tuple[model.ForwardSide, ...]:
+        fields: Fields = {"to": ("to", read_target), "weight": ("weight", whole(0, 10_000))}
+        sides = several(record(side, fields, "to", "weight"))(value)
+        if len(sides) > _SIDES_MAX:
+            raise RuleSyntaxError(f"at most {_SIDES_MAX} services or URLs are allowed")
+        if len({(each.forward, each.address) for each in sides}) < len(sides):
+            raise RuleSyntaxError("a service or URL is listed twice")
+        if not any(each.weight for each in sides):
+            raise RuleSyntaxError("all weights are 0")
+        return sides
+
+    return read
+
+
+def _body_size(value: object) -> int:
+    # In nginx, 0 means no limit.
+    if not (found := size(value)):
+        raise RuleSyntaxError("expected a size above zero; for no limit, remove the field")
+    return found
+
+
+def _check_forwarding(rule: model.EntryRule) -> None:
+    """Reject the fields that have no effect where an entry leads."""
+    only_forwarded = {
+        "strip": rule.strip,
+        "rewrite": rule.rewrite,
+        "sticky": rule.sticky,
+        "max-body": rule.body_bytes_max,
+        "timeout": rule.timeout_s,
+    }
+    is_forwarded = bool(rule.target or rule.sides)
+    for name, value in only_forwarded.items():
+        if value and not is_forwarded:
             raise RuleSyntaxError("only an entry with 'forward' can have it", name, is_name=True)
-    if rule.rewrites_back and not (rule.target and model.swapped_prefixes(rule)):
+    if rule.rewrites_back and not (is_forwarded and model.swapped_prefixes(rule)):
         raise RuleSyntaxError(
             "it needs 'forward', and can undo a 'rewrite' only of the form /a/* to /b/*",
             "rewrite-back",
         )
+    if rule.timeout_s and not any(each.address for each in rule.branches):
+        raise RuleSyntaxError(
+            "it is only for a URL: a service's time-out is in its 'call' rule",
+            "timeout",
+            is_name=True,
+        )
+
+
+def _entry(**given: Any) -> model.EntryRule:
+    if len(given.keys() & {"forward", "answer", "redirect"}) != 1:
+        raise RuleSyntaxError("an entry needs exactly one of 'forward', 'answer' and 'redirect'")
+    fields = dict(given)
+    if not isinstance(to := given.get("forward", ""), str):
+        fields["sides" if isinstance(to, tuple) else "address"] = fields.pop("forward")
+    fields["rewrite"], _, fields["rewrite_query"] = given.get("rewrite", "").partition("?")
+    rule = model.EntryRule(**fields.pop("headers", {}), **fields)
+    if rule.strip and rule.rewrite:
+        raise RuleSyntaxError("'strip' and 'rewrite' exclude each other: remove one")
+    _check_forwarding(rule)
     for match in model.matches_of(rule):
         if match.caller or match.caller_labels or match.lane:
             raise RuleSyntaxError("a request from outside has no caller and no lane", "match")
@@ -278,6 +328,9 @@ def entry_reader(
             raise expected("the name of a registered service", value)
         return name
 
+    def target(value: object) -> str | model.ForwardAddress:
+        return _address(value) if "://" in str(value) else one_service(value)
+
     ask: Fields = {
         "service": ("service", one_service),
         "path": ("path", shaped("/[!-~]*", "a path, such as /check")),
@@ -313,7 +366,7 @@ def entry_reader(
     rewrite = shaped(_TEMPLATE + _QUERY, 'a path such as "/v2/{id}/*" or "/find?id={id}"', _encoded)
     fields: Fields = {
         **common,
-        "forward": ("forward", lambda to: _address(to) if "://" in str(to) else one_service(to)),
+        "forward": ("forward", lambda to: (_sides(target) if isinstance(to, list) else target)(to)),
         "answer": ("answer", answer),
         "redirect": ("redirect", _short(record(_redirection, _REDIRECT), "to")),
         "strip": ("strip", strip),
@@ -327,6 +380,9 @@ def entry_reader(
         "cors": ("cors", record(_cors, _CORS, "origins")),
         "compress": ("compress", flag),
         "odd-paths": ("odd_paths", flag),
+        "sticky": ("sticky", flag),
+        "max-body": ("body_bytes_max", _body_size),
+        "timeout": ("timeout_s", duration),
     }
     return record(_entry, fields)
 

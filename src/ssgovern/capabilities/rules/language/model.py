@@ -7,7 +7,7 @@ values; `parsing.py` does that. docs/rules.md describes every field.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple, TypeVar
 
 EVERY_SERVICE = "*"
@@ -457,16 +457,26 @@ class ForwardAddress:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ForwardSide:
+    """A service or a URL that gets a share of an entry's requests."""
+
+    forward: str = ""
+    address: ForwardAddress | None = None
+    weight: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class EntryRule(Rule):
     """Exposes something at a gateway.
 
-    Exactly one of `forward`, `address`, `answer`, `redirect` and `fault` is set.
+    Exactly one of `forward`, `address`, `sides`, `answer`, `redirect` and `fault` is set.
     """
 
     hosts: tuple[str, ...] = ()
     """Those of its document, in lower case, such as `*.example.com`. Empty for every host."""
     forward: str = ""
     address: ForwardAddress | None = None
+    sides: tuple[ForwardSide, ...] = ()
     answer: CannedAnswer | None = None
     redirect: Redirection | None = None
     fault: str = ""
@@ -487,11 +497,22 @@ class EntryRule(Rule):
     compress: bool = False
     odd_paths: bool = False
     """Whether a path may have `%2F` or `;` after one of the match's prefixes."""
+    sticky: bool = False
+    """Whether a cookie keeps each client at its side and its instance."""
+    body_bytes_max: int | None = None
+    timeout_s: float | None = None
+    """Only for URLs, since a service has its `call` rules."""
 
     @property
     def target(self) -> str:
-        """The service or the origin that requests are forwarded to, or ""."""
+        """The one service or origin that requests are forwarded to, or ""."""
         return self.address.origin if self.address else self.forward
+
+    @property
+    def branches(self) -> tuple[EntryRule, ...]:
+        """For each side, the entry that forwards only there. Without sides, the entry itself."""
+        each = (replace(self, sides=(), forward=e.forward, address=e.address) for e in self.sides)
+        return tuple(each) or (self,)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

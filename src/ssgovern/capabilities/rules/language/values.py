@@ -31,6 +31,7 @@ _UNIT = f"({'|'.join(_UNITS_S)})"
 _NUMBER = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)"
 _DURATION = re.compile(rf"{_NUMBER} ?{_UNIT}")
 _SHARE = re.compile(rf"{_NUMBER} ?%")
+_SIZE = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?) ?(?:([kmg])(?:i?b)?|b)?")
 _RATE = re.compile(rf"([0-9]{{1,10}}) ?/ ?{_NUMBER}? ?{_UNIT}")
 
 
@@ -146,6 +147,14 @@ def duration(value: object) -> float:
     if not (seconds := pause(value)):
         raise expected("a duration above zero", value)
     return seconds
+
+
+def size(value: object) -> int:
+    """Read a size, in bytes. As in nginx and Spring, each unit is 1,024 of the one before."""
+    found = _SIZE.fullmatch(text(value).lower())
+    if found is None:
+        raise expected("a size, such as 512KB or 10MB", value)
+    return round(float(found[1]) * (1 << 10 * " kmg".index(found[2] or " ")))
 
 
 def share(value: object) -> float:
