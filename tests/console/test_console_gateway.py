@@ -30,6 +30,7 @@ part: shop
 hosts: shop.example.com
 rules:
 - {name: old, match: {path: /old/*}, redirect: /new/*}
+- {match: {path: /two/*}, forward: [{to: orders, weight: 3}, {to: web, weight: 1}]}
 - {name: staff, match: {path: /admin/*}, forward: web, allow: 10.0.0.0/8, auth: {ask: orders}}
 """
 
@@ -127,6 +128,7 @@ def test_an_entry_and_a_key_are_made_used_and_counted(
         wait_until(lambda: get(shop.proxy_port, host="orders")[0] == 200)
 
         shows(page, "#gateway-entries tr:has-text('/api/*')", re.compile(r"API key\s*[\d.]+/s"))
+        shows(page, "#gateway-entries", "orders 75%, web 25%")
         shows(page, "#unforwarded", "/s")
         shot(page, "gateway")
         edges = opened("admin", "/telemetry")

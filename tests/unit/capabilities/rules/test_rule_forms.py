@@ -205,3 +205,14 @@ def test_full_width_amounts_are_read_as_amounts() -> None:
     """A Chinese input method types `５％`, while advice keeps its own punctuation."""
     rule = forms.filled(forms.FORMS["alarm"], {}, {"above": "５％", "hint": "先看：日志"})
     assert (rule["when"], rule["hint"]) == ({"above": "5%"}, "先看：日志")
+
+
+def test_an_entry_has_its_weights_in_one_field() -> None:
+    """They are shown as they are typed, and a name without a weight is a slip."""
+    fields, typed = forms.FORMS["entry"], "a=90, https://b.test/v1=10"
+    rule = forms.filled(fields, {"forward": "a"}, {"forward": typed, "size": "1MB", "on": "true"})
+    sides = [{"to": "a", "weight": 90}, {"to": "https://b.test/v1", "weight": 10}]
+    assert rule == {"forward": sides, "max-body": "1MB"}
+    assert typed in [forms.shown(each, rule) for each in fields]
+    with pytest.raises(InvalidArgumentError, match="write name=weight"):
+        forms.filled(fields, rule, {"forward": "a=90, b"})

@@ -35,8 +35,11 @@ class RuleField(NamedTuple):
 
     name: str
     path: DataPath
-    type: Literal["text", "list", "pairs", "json", "flag", "section", "choice"] = "text"
-    """A section is a mapping that may be empty. The form shows only whether it is there."""
+    type: Literal["text", "list", "pairs", "weights", "json", "flag", "section", "choice"] = "text"
+    """A section is a mapping that may be empty. The form shows only whether it is there.
+
+    Weights are one name, or `name=weight` for each of several.
+    """
     example: str = ""
     """The placeholder text of the input. For a flag or a choice, it is the default value instead.
     """
@@ -96,7 +99,7 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
     ),
     "entry": (
         _NAME,
-        RuleField("forward", ("forward",), example="orders"),
+        RuleField("forward", ("forward",), "weights", "orders"),
         RuleField("path", ("match", "path"), "list", "/api/orders/*"),
         RuleField("strip", ("strip",), example="/api"),
         RuleField("back", ("rewrite-back",), "flag", "false"),
@@ -107,6 +110,9 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("issuer", ("auth", "jwt", "issuer"), example="https://id.example.com"),
         RuleField("audience", ("auth", "jwt", "audience"), "list", "shop"),
         RuleField("origins", ("cors", "origins"), "list", "https://app.example.com"),
+        RuleField("size", ("max-body",), example="10MB"),
+        RuleField("wait", ("timeout",), example="30s"),
+        RuleField("affinity", ("sticky",), "flag", "false"),
         RuleField("https", ("https-only",), "flag", "false"),
         RuleField("compress", ("compress",), "flag", "false"),
         _ON,
@@ -135,6 +141,8 @@ def shown(field: RuleField, rule: Plain) -> str:
             return json.dumps(value, ensure_ascii=False, sort_keys=True)
         case "pairs":
             return ", ".join(f"{n}={text(e)}" for n in sorted(value) for e in _several(value[n]))
+        case "weights" if isinstance(value, list):
+            return ", ".join(f"{text(each['to'])}={text(each['weight'])}" for each in value)
         case _:
             return ", ".join(map(text, _several(value)))
 
@@ -173,6 +181,8 @@ def _value(field: RuleField, given: str) -> Any:
                     raise InvalidArgumentError(f"{name!r:.80}: write name=value")
                 found.setdefault(name.strip(), []).append(value.strip())
             return {name: _one_or_list(values) for name, values in found.items()}
+        case "weights" if re.search(r"=\s*[0-9]+\s*([,，、]|$)", given):
+            return [_weighted(each) for each in parts]
         case "json":
             if given.count("[") + given.count("{") > 100:
                 raise InvalidArgumentError("the JSON has too many parts for a form: edit the YAML")
@@ -182,6 +192,12 @@ def _value(field: RuleField, given: str) -> Any:
                 raise InvalidArgumentError(f"not valid JSON: {error}") from None
         case _:
             return int(given) if re.fullmatch("0|-?[1-9][0-9]{0,9}", given) else given
+
+
+def _weighted(given: str) -> Plain:
+    if (found := re.fullmatch(r"(.+?)\s*=\s*([0-9]{1,9})", given)) is None:
+        raise InvalidArgumentError(f"{given!r:.80}: write name=weight")
+    return {"to": found[1], "weight": int(found[2])}
 
 
 def _with(data: Any, path: DataPath, value: Any) -> Any:
