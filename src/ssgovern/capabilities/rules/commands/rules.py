@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from importlib import import_module
 
 import click
@@ -424,6 +425,13 @@ Examples:
 @click.option(
     "--namespace", default="", help="Only the rules for this namespace of Istio or Polaris."
 )
+@click.option(
+    "--lb-scheme",
+    "schemes",
+    metavar="SCHEME",
+    multiple=True,
+    help="A scheme of your own, such as grayLb, that names a service as Spring's lb:// does.",
+)
 @click.argument(
     "files",
     metavar="FILE...",
@@ -433,7 +441,12 @@ Examples:
 )
 @_json_option
 def import_rules(
-    tool: str, service: str, namespace: str, files: tuple[str, ...], as_json: bool
+    tool: str,
+    service: str,
+    namespace: str,
+    schemes: tuple[str, ...],
+    files: tuple[str, ...],
+    as_json: bool,
 ) -> int:
     """Convert another tool's rules and print them as YAML. Nothing is published.
 
@@ -442,6 +455,8 @@ def import_rules(
     """
     if namespace and tool in ("sentinel", *_GATEWAYS):
         raise click.UsageError(f"{tool.title()}'s rules have no namespace: leave out --namespace")
+    if schemes and tool != "spring-cloud-gateway":
+        raise click.UsageError("--lb-scheme is only for --from spring-cloud-gateway")
     texts = {}
     for file in files:
         try:
@@ -450,7 +465,8 @@ def import_rules(
             raise InvalidArgumentError(f"{file}: {error.message}", field="FILE") from None
     importer = import_module(f"ssgovern.capabilities.rules.importers.{tool.replace('-', '_')}")
     reader = {"values_in": importer.values_in} if tool in _GATEWAYS else {}
-    found = convert(importer.carry_over, texts, service, namespace, **reader)
+    own = {"schemes": [each.rstrip(":/") for each in schemes]} if schemes else {}
+    found = convert(partial(importer.carry_over, **own), texts, service, namespace, **reader)
     if as_json:
         print_json({"yaml": found.text, "rules": found.rules, "notes": found.notes})
     else:

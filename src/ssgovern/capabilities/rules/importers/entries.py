@@ -1,26 +1,32 @@
-"""What the importers of gateways share: Spring's paths, and a route as entries.
+"""What the importers of gateways share: a route as entries, with its time-outs and retries.
 
-Invariant: if a guard of a route is not carried over, its entries refuse every request.
+Invariants: if a guard of a route is not carried over, its entries refuse every request; entries are
+tried in the order of their routes.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
-from ssgovern.capabilities.rules.importers.conversion import Conversion, NotCarriedError, Plain
-from ssgovern.capabilities.rules.language.entries import forwarded_path
-from ssgovern.capabilities.rules.language.matching import WILDCARD, parse_address, spans_segments
-from ssgovern.capabilities.rules.language.model import EntryRule
+from ssgovern.capabilities.rules.importers.conversion import (
+    Conversion,
+    NotCarriedError,
+    Plain,
+    seconds,
+)
+from ssgovern.capabilities.rules.importers.path_changes import PathChange, Rewriter, Rewriting
+from ssgovern.capabilities.rules.importers.spring_patterns import HostPatterns, path_pattern
+from ssgovern.capabilities.rules.language.entries import header_value_of
+from ssgovern.capabilities.rules.language.matching import parse_address
+from ssgovern.capabilities.rules.language.model import EntryRule, swapped_prefixes
 from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.capabilities.rules.language.values import RuleSyntaxError
 
 EVERYBODY = ["0.0.0.0/0", "::/0"]
-_TAIL = "TAIL0/TAIL1/TAIL2"
-PathChange = Callable[[str, dict[str, str]], str]
-"""Takes a path and the values of its variables, and returns the new path."""
+_EVERY_HOST = HostPatterns([], [], is_exact=True)
 
 
 @dataclass(slots=True)
@@ -30,16 +36,28 @@ class ForeignRoute:
     name: str
     paths: list[str] = field(default_factory=list)
     """Spring's patterns."""
-    hosts: list[str] = field(default_factory=list)
+    fits_slash: bool = True
+    """Whether `/a` also fits `/a/`."""
+    hosts: HostPatterns = _EVERY_HOST
     match: Plain = field(default_factory=dict)
     changes: list[PathChange] = field(default_factory=list)
+    query: list[str] = field(default_factory=list)
+    """The parameters that it adds, as `name=value`."""
+    rewrites_back: bool = False
     fields: Plain = field(default_factory=dict)
+    timeout_ms: float = 0
+    """For each attempt, until the head of the response."""
+    retry: Plain = field(default_factory=dict)
     guards: list[str] = field(default_factory=list)
     """What may have kept requests out, and is not carried over."""
     faults: list[str] = field(default_factory=list)
     """Why the route cannot be carried over."""
-    names: list[str] = field(default_factory=list)
-    """The names of its entries, once they are written."""
+
+    @property
+    def targets(self) -> list[str]:
+        """The services and URLs that it forwards to."""
+        forward = self.fields.get("forward", [])
+        return [forward] if isinstance(forward, str) else [each["to"] for each in forward]
 
 
 class EntryWriter:
@@ -49,74 +67,120 @@ class EntryWriter:
         self.conversion = conversion
         self.gateway = conversion.service or "gateway"
         self._security = security
-        self._barriers: list[tuple[list[str], Plain]] = []
-        self._copied: dict[tuple[str, ...], int] = {}
-        """For each document's hosts, how many of the barriers it has been compared with."""
+        self._earlier: list[tuple[list[str], list[str]]] = []
+        """The hosts of each route so far, and those of its document."""
+        self._parts: dict[tuple[str, ...], str] = {}
+        self._calls: dict[str, list[tuple[Plain, str]]] = {}
+        """For each service, the call rule and the name of each entry that leads to it."""
 
     def finish(self) -> None:
-        """Add the notes that concern all routes."""
-        if self._copied and self._security:
-            self.conversion.remark(
+        """Write the time-outs and retries, and the notes that concern all routes."""
+        for service, entries in self._calls.items():
+            self._write_calls(service, entries)
+        if not self._earlier:
+            return
+        remark = self.conversion.remark
+        if self._security:
+            remark(
                 f"CLOSED: the settings under '{self._security}' suggest that the gateway checks a "
                 "log-in in its code, so every entry denies all addresses. Replace each 'deny' by "
                 "an 'auth', or remove it from what is public"
             )
-        elif self._copied:
-            self.conversion.remark(
+        else:
+            remark(
                 "filters in the gateway's code are not in its settings: if they check tokens, "
                 "remove headers or change paths, add that to the entries before you apply them"
             )
-        if len(self._copied) > 1:
-            self.conversion.remark("entries that name a host are tried before the others")
+        remark(
+            "odd paths differ: '//' and '..' are resolved before matching, ';a=b' and needless "
+            "escapes are not, and %2F gets 400 unless the entry has 'odd-paths'"
+        )
+        remark(
+            "unless a `call` rule says otherwise, a request other than POST or PATCH is sent once "
+            "more after a reset, a 502 or a 503"
+        )
+
+    def _write_calls(self, service: str, entries: list[tuple[Plain, str]]) -> None:
+        calls = [call for call, _ in entries]
+        for at, call in enumerate(calls):
+            if call and call not in calls[:at]:
+                match: Plain = {"caller": self.gateway}
+                if calls.count(call) < len(calls):
+                    names = (f"*#{header_value_of(name)}" for own, name in entries if own == call)
+                    match["headers"] = {"ssg-entry": list(dict.fromkeys(names))}
+                self.conversion.add(service, "call", {"match": match, **call})
 
     def add(self, route: ForeignRoute) -> None:
         """Write a route's entries. Raises NotCarriedError if leaving it out opens nothing."""
         is_closed = bool(route.guards or (self._security and "forward" in route.fields))
         is_barrier = is_closed or "allow" in route.fields or "answer" in route.fields
+        hosts = self._document_hosts(route)
+        if route.hosts.expressions and not (hosts and route.hosts.is_exact):
+            headers = route.match.setdefault("headers", {})
+            route.faults += ["it has two conditions on the host"] * ("host" in headers)
+            headers["host"] = route.hosts.expressions
+        if route.timeout_ms and any("://" in each for each in route.targets):
+            route.fields["timeout"] = seconds(route.timeout_ms / 1000)
+            self.conversion.note("the time-out of its URL now runs until the end of the response")
         entries = []
         try:
-            entries = [] if route.faults else list(_entries(route))
+            entries = [] if route.faults else list(_entries(route, self.conversion))
             for each in entries:
-                _parsed(each, route.hosts)
+                rule = _parsed(each, hosts)
+                if route.rewrites_back and "forward" in each and swapped_prefixes(rule):
+                    each["rewrite-back"] = True
         except NotCarriedError as error:
             route.faults.append(str(error))
         if route.faults and not (route.guards or (is_barrier and not self._security)):
             raise NotCarriedError("; ".join(route.faults))
         if route.faults:
-            entries = [_refusal(route)]
+            entry, hosts = _refusal(route, hosts)
+            entries = [entry]
             self.conversion.note(f"CLOSED, and answers 503: {'; '.join(route.faults)}")
         if route.guards:
             self.conversion.note(
                 f"CLOSED: {', '.join(route.guards)} may guard it, and is not carried over. Replace "
                 "its 'deny' by an 'auth', or remove it"
             )
+        self._earlier.append(([] if route.faults and not hosts else route.hosts.hosts, hosts))
         for entry in entries:
             entry |= {"deny": EVERYBODY} if is_closed else {}
-            self._write(route, entry, is_barrier=is_barrier)
+            self._write(route, entry, hosts, is_barrier=is_barrier)
 
-    def _write(self, route: ForeignRoute, entry: Plain, *, is_barrier: bool) -> None:
-        hosts = route.hosts
-        key = tuple(sorted(hosts))
-        seen = self._copied.setdefault(key, 0)
-        head = {"part": f"hosts-{[*self._copied].index(key) + 1}", "hosts": [*key]} if key else {}
-        # A document with hosts is tried first, so it must repeat the barriers that came before it.
-        earlier = [
-            e for h, e in self._barriers[seen:] if key and h != hosts and _may_meet(h, hosts)
-        ]
-        for each in (*earlier, entry):
-            problem = self.conversion.add(self.gateway, "entry", each, head)
-            if problem and "can never match" not in problem and (is_barrier or each is not entry):
-                self._security = self._security or f"the route {each['name']}, which is left out"
-        if not problem:
-            document = self.conversion.documents[self.gateway, f"entry{head.get('part', '')}"]
-            route.names.append(document["rules"][-1]["name"])
-        self._barriers += [(hosts, entry)] * is_barrier
-        self._copied[key] = len(self._barriers)
+    def _document_hosts(self, route: ForeignRoute) -> list[str]:
+        """A document with hosts is tried first, so a route may join one only if it passes none."""
+        own = route.hosts.hosts
+        passes = any(placed != own and _may_meet(hosts, own) for hosts, placed in self._earlier)
+        return [] if passes else own
+
+    def _write(
+        self, route: ForeignRoute, entry: Plain, hosts: list[str], *, is_barrier: bool
+    ) -> None:
+        part = self._parts.setdefault(tuple(hosts), f"hosts-{len(self._parts) + 1}" * bool(hosts))
+        head = {"part": part, "hosts": hosts} if hosts else {}
+        if problem := self.conversion.add(self.gateway, "entry", entry, head):
+            if is_barrier and "can never match" not in problem:
+                self._security = self._security or f"the route {route.name}, which is left out"
+            return
+        name = self.conversion.documents[self.gateway, f"entry{part}"]["rules"][-1]["name"]
+        for target in route.targets if "forward" in entry else ():
+            if "://" not in target:
+                self._calls.setdefault(target, []).append((_call_of(route), name))
+
+
+def _call_of(route: ForeignRoute) -> Plain:
+    if not route.timeout_ms:
+        return {"retry": route.retry} if route.retry else {}
+    # By default an attempt that times out is repeated, which would double the time-out.
+    retry = route.retry or {"on": ["connect", "refused"]}
+    return {"attempt-timeout": seconds(route.timeout_ms / 1000), "retry": retry}
 
 
 def _may_meet(some: list[str], others: list[str]) -> bool:
-    ends = [(a.removeprefix("*"), b.removeprefix("*")) for a in some or "*" for b in others]
-    return any(a.endswith(b) or b.endswith(a) for a, b in ends)
+    def covers(pattern: str, host: str) -> bool:
+        return pattern == host or (pattern[0] == "*" and host.endswith(pattern[1:]))
+
+    return any(covers(a, b) or covers(b, a) for a in some or "*" for b in others)
 
 
 def _parsed(entry: Plain, hosts: list[str]) -> EntryRule:
@@ -129,95 +193,71 @@ def _parsed(entry: Plain, hosts: list[str]) -> EntryRule:
     return rule
 
 
-def _refusal(route: ForeignRoute) -> Plain:
-    """Return an entry that refuses at least the requests of a route."""
+def _paths_of(route: ForeignRoute) -> list[str]:
+    patterns = (path_pattern(each, fits_slash=route.fits_slash) for each in route.paths)
+    return list(dict.fromkeys(path for each in patterns for path in each.paths))
+
+
+def _refusal(route: ForeignRoute, hosts: list[str]) -> tuple[Plain, list[str]]:
+    """Return an entry that refuses at least the requests of a route, and its document's hosts."""
     refusal: Plain = {"name": route.name, "answer": {"status": 503}}
     try:
-        paths = [each for pattern in route.paths for each in _patterns(pattern)]
-        _parsed(entry := refusal | {"match": {"path": paths} if paths else {}}, route.hosts)
+        match: Plain = {"path": paths} if (paths := _paths_of(route)) else {}
+        if route.hosts.expressions and not hosts:
+            match["headers"] = {"host": route.hosts.expressions}
+        _parsed(entry := refusal | {"match": match}, hosts)
     except NotCarriedError:
-        route.hosts = []
-        return refusal
-    return entry
+        return refusal, []
+    return entry, hosts
 
 
-def _entries(route: ForeignRoute) -> Iterator[Plain]:
-    def entry(paths: list[str], **more: str) -> Plain:
-        match = ({"path": paths if paths[1:] else paths[0]} if paths else {}) | route.match
-        return {"name": route.name, "match": match, **route.fields, **more}
+def _entries(route: ForeignRoute, conversion: Conversion) -> Iterator[Plain]:
+    def entry(paths: list[str], expression: str = "", **more: str) -> Plain:
+        match: Plain = {"path": paths if paths[1:] else paths[0]} if paths else {}
+        match |= {"any": [{"path": expression}]} if expression else {}
+        changes = {name: each for name, each in more.items() if each}
+        return {"name": route.name, "match": match | route.match, **route.fields, **changes}
 
-    if not (route.changes and "forward" in route.fields):
-        yield entry([each for pattern in route.paths for each in _patterns(pattern)])
+    if not ((route.changes or route.query) and "forward" in route.fields):
+        yield entry(_paths_of(route))
         return
-    for pattern in route.paths or ["/**"]:
-        patterns = _patterns(pattern)
-        if patterns[0].startswith("~"):
-            raise NotCarriedError(f"a path such as {pattern} cannot be rewritten")
-        written = [_template(each, route.changes) for each in patterns]
-        strip = patterns[-1].removesuffix(written[-1])
-        if strip != patterns[-1] and not WILDCARD.search(strip):
-            found = [entry(patterns, **({"strip": strip} if strip else {}))]
+    for each in route.paths or ["/**"]:
+        pattern, found = path_pattern(each, fits_slash=route.fits_slash), []
+        for template in pattern.templates:
+            rewriter = Rewriter(template, route.changes, pattern.rest)
+            found += (own := rewriter.rewritings())
+            if rewriter.misses_repeats(own):
+                conversion.remark(
+                    "RewritePath now acts only where its text is first expected: not further down "
+                    "in a path, nor on a part of a variable"
+                )
+        if route.query:
+            query = "&".join(route.query)
+            found = [
+                Rewriting(e.path, rewrite=f"{e.rewrite or e.path[len(e.strip) :] or '/'}?{query}")
+                for e in found
+            ]
+        for paths, last in _grouped(found):
+            new = last.rewrite.partition("?")[0]
+            if new not in ("", "/", last.path) and last.path.rstrip("/").endswith(new.rstrip("/")):
+                conversion.note("the service no longer receives x-forwarded-prefix")
+            yield entry(paths, pattern.expression, strip=last.strip, rewrite=last.rewrite)
+
+
+def _grouped(rewritings: list[Rewriting]) -> list[tuple[list[str], Rewriting]]:
+    """Join the rewritings that one entry can do. `/a` fits no other template, so it may move."""
+    groups: list[tuple[list[str], Rewriting]] = []
+    for each in reversed(rewritings):
+        for at, (paths, kept) in enumerate(groups):
+            is_root = each.rewrite == "/" and each.path.removesuffix("/") == unquote(kept.strip)
+            is_same = not each.rewrite and each.strip == kept.strip
+            may_move = at == 0 or f"{each.path}/*" == kept.path
+            if may_move and not kept.rewrite and (is_same or (is_root and kept.strip)):
+                paths.insert(0, each.path)
+                break
         else:
-            found = [entry([p], rewrite=w) for p, w in zip(patterns, written, strict=True)]
-        for each in found:
-            _verify(_parsed(each, []), route.changes)
-        yield from found
-
-
-def _patterns(pattern: str) -> list[str]:
-    """Translate a pattern of Spring. There, `/a/**` also fits `/a`, and `/a` fits `/a/`."""
-    if "${" in pattern:
-        raise NotCarriedError(f"{pattern} has a placeholder")
-    pattern = "/" + re.sub(r"/\{\*\w+\}$", "/**", pattern).removeprefix("/")
-    base, numbers = pattern.removesuffix("/**"), iter(range(1, len(pattern) + 1))
-    if not re.search(r"\*\*|\?|\{[^}]*[^\w}]|[*}][^/]*[*{]", base):
-        base = re.sub(r"\*", lambda _: f"{{part{next(numbers)}}}", base)
-        if pattern.endswith("/**"):
-            return [base, f"{base}/*"] if base else ["/*"]
-        return [base] if base.endswith("/") else [base, f"{base}/"]
-    forms = {"/**": "(/.*)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
-    pieces = re.split(r"(/\*\*(?=/|$)|\*\*|\*|\?|\{(?:[^{}]|\{[^{}]*\})*\})", pattern)
-    expression = "".join(
-        forms.get(each, f"({each[1:-1].partition(':')[2] or '[^/]+'})")
-        if at % 2
-        else re.escape(each)
-        for at, each in enumerate(pieces)
-    )
-    return [f"~{expression}" + "/?" * (not pattern.endswith(("/", "**")))]
-
-
-def _changed(pattern: str, changes: list[PathChange], tail: str, part: str) -> tuple[str, str]:
-    """Return an example of a pattern, and what the changes make of it."""
-    values = {e[1:-1]: f"{part}{n}Z" for n, e in enumerate(WILDCARD.findall(pattern)) if e != "*"}
-    path = result = WILDCARD.sub(lambda e: values.get(e[0][1:-1], tail), pattern)
-    for change in changes:
-        result = change(result, values)
-    return path, re.sub("//+", "/", f"/{result}")
-
-
-def _template(pattern: str, changes: list[PathChange]) -> str:
-    """Find the rewrite that does to a pattern what the changes do to an example of it."""
-    result, wildcards = _changed(pattern, changes, _TAIL, "PART")[1], WILDCARD.findall(pattern)
-    result = re.sub("PART([0-9]+)Z", lambda e: wildcards[int(e[1])], result.replace(_TAIL, "*"))
-    if "TAIL" in result:
-        raise NotCarriedError(f"it rewrites only a part of what {pattern} matches")
-    return result
-
-
-def _verify(entry: EntryRule, changes: list[PathChange]) -> None:
-    for pattern in entry.match.path:
-        has_tail = any(map(spans_segments, WILDCARD.findall(pattern)))
-        for tail in ("a", "1/b.c/d-e/f/g") if has_tail else ("",):
-            path, wanted = _changed(pattern, changes, tail, "7")
-            if forwarded_path(entry, path) != wanted:
-                raise NotCarriedError(f"its rewriting of {pattern} has no equivalent")
-
-
-def send_own_host(route: ForeignRoute, url: str) -> None:
-    """Give a URL's server its own name as `Host`, unless the route sets another."""
-    edits = route.fields.setdefault("headers", {}).setdefault("request", {})
-    host = urlsplit(url).netloc.rpartition("@")[2].removesuffix(":80")
-    edits.setdefault("set", {}).setdefault("host", host)
+            groups.insert(0, ([each.path], each))
+    return groups
 
 
 def service_named(name: str, conversion: Conversion) -> str:
@@ -227,18 +267,37 @@ def service_named(name: str, conversion: Conversion) -> str:
     return name.lower() if name.isupper() else name
 
 
-def service_at(url: str, name: str, conversion: Conversion) -> str:
-    """Return the service that stands for a URL, and say how to register it."""
+def server_at(
+    url: str, route: ForeignRoute, conversion: Conversion, *, keeps_host: bool, has_rules: bool
+) -> str:
+    """Return the `forward` for the server of a URL, without the URL's path.
+
+    Only a registered service can have retries and limits, or receive the client's `Host`. For a
+    route with these, return a service, and say how to register it.
+    """
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname or "", parts.port or 80
+        is_secure = parts.scheme in ("https", "wss")
+        host, port = parts.hostname or "", parts.port or (443 if is_secure else 80)
     except ValueError:
         raise NotCarriedError("its URL is malformed, or has a placeholder") from None
-    if parts.scheme not in ("http", "ws") or not re.fullmatch(r"[\w.:-]+", host):
-        scheme = parts.scheme or "this kind of"
-        raise NotCarriedError(
-            f"the gateway reaches registered services by plain HTTP, no {scheme} URL"
-        )
-    service = name if host == "localhost" or parse_address(host) else host
-    conversion.note(f"forwards to the service {service}: register {host}:{port} under that name")
+    if parts.scheme not in ("http", "ws", "https", "wss"):
+        raise NotCarriedError("its target is neither a service nor an HTTP server")
+    if not re.fullmatch(r"[\w.:-]+", host):
+        raise NotCarriedError("its URL is malformed, or has a placeholder")
+    authority = parts.netloc.rpartition("@")[2].removesuffix(":443" if is_secure else ":80")
+    if parts.scheme.startswith("ws"):
+        conversion.note("it now also forwards requests that are no WebSocket")
+    if not (keeps_host or has_rules):
+        conversion.remark("publishing an entry that forwards to a URL needs an admin's right")
+        return f"{'https' if is_secure else 'http'}://{authority}"
+    service = route.name if host == "localhost" or parse_address(host) else host
+    conversion.note(
+        f"forwards to the service {service}: register {host}:{port} under that name"
+        + ", with the metadata secure=true" * is_secure
+    )
+    if not keeps_host:
+        edits = route.fields.setdefault("headers", {}).setdefault("request", {})
+        if edits.setdefault("set", {}).setdefault("host", authority) != authority:
+            conversion.note(f"its server receives the Host {edits['set']['host']}")
     return service

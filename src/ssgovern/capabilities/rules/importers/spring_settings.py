@@ -4,16 +4,28 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import partial
 from typing import Any
 
-from ssgovern.capabilities.configuration.sdk.profiles import condition_of, filled
+from ssgovern.capabilities.configuration.sdk.placeholders import Placeholders
+from ssgovern.capabilities.configuration.sdk.profiles import (
+    active_profiles,
+    condition_of,
+    filled,
+    holds,
+)
 from ssgovern.capabilities.configuration.sdk.syntax import parse_documents
 from ssgovern.capabilities.configuration.sdk.tree import relaxed
-from ssgovern.capabilities.rules.importers.conversion import Conversion, Plain
+from ssgovern.capabilities.rules.importers.conversion import (
+    Conversion,
+    ForeignFields,
+    NotCarriedError,
+    Plain,
+)
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 
 _STEP = re.compile(r"\[([^\]]*)\]|([^.\[]+)")
-_WITH_DEFAULT = re.compile(r"\$\{[\w.-]+:([^${}]*)\}")
+_UNITS_MS = {"ns": 1e-6, "us": 1e-3, "ms": 1, "s": 1e3, "m": 6e4, "h": 3.6e6, "d": 8.64e7}
 _PROPERTY = re.compile(r"(?m)^[ \t]*[\w-]+(\.[^\s=:]+|\[\d+\])+[ \t]*=")
 _SETTINGS_MAX, _DEPTH_MAX = 100_000, 30
 _SECURITY = re.compile(
@@ -38,35 +50,58 @@ def values_in(file: str, text: str) -> list[Any]:
 
 def settings_of(documents: list[Any], conversion: Conversion) -> tuple[Plain, str]:
     """Merge documents as Spring does. Also return a setting that suggests a log-in, or ""."""
-    tree: dict[Any, Any] = {}
-    security = ""
-    for document in documents:
-        # Nacos holds dynamic routes as a bare list.
-        given = (
-            {"spring.cloud.gateway.routes": document} if isinstance(document, list) else document
-        )
-        found = []
-        for path, value in _flat(given, ()):
-            found.append((path, value))
-            if len(found) > _SETTINGS_MAX or len(path) > _DEPTH_MAX:
-                raise InvalidArgumentError("it has too many settings, or too deep", field="FILE")
+    # Nacos holds dynamic routes as a bare list.
+    given = [{"spring.cloud.gateway.routes": e} if isinstance(e, list) else e for e in documents]
+    flattened = [_settings_in(each) for each in given]
+    mappings = [each for each in given if isinstance(each, dict)]
+    active = active_profiles(
+        mappings, None, partial(_resolved, Placeholders({}, mappings, secret=True))
+    )
+    security, applied = "", []
+    for document, found in zip(given, flattened, strict=True):
         names = [".".join(relaxed(str(step)) for step in path) for path, _ in found]
         security = security or next((e[0] for e in map(_SECURITY.match, names) if e), "")
-        if profiles := condition_of(document):
-            if any(each.startswith(("zuul.", "spring.cloud.gateway.")) for each in names):
-                conversion.remark(
-                    f"left out the settings for the profile {', '.join(profiles)}: to import "
-                    "them, save them without their condition, and name that file last"
-                )
-                is_filtered = any(re.search("filters|ignoredpatterns", each) for each in names)
-                security = security or f"the profile {profiles[0]}" * is_filtered
-            continue
+        profiles = condition_of(document)
+        is_relevant = any(each.startswith(("zuul.", "spring.cloud.gateway.")) for each in names)
+        if not profiles or any(holds(each, active) for each in profiles):
+            applied.append((document, found))
+            if profiles and is_relevant:
+                conversion.remark(f"took the settings for the active profile {', '.join(profiles)}")
+        elif is_relevant:
+            conversion.remark(
+                f"left out the settings for the profile {', '.join(profiles)}: to import "
+                "them, set spring.profiles.active in a file that you name last"
+            )
+            is_filtered = any(re.search("filters|ignoredpatterns", each) for each in names)
+            security = security or f"the profile {profiles[0]}" * is_filtered
+    tree: dict[Any, Any] = {}
+    placeholders = Placeholders({}, [e for e, _ in applied if isinstance(e, dict)], secret=True)
+    for _, found in applied:
         replaced: set[int] = set()
         for path, value in found:
-            _put(tree, path, _WITH_DEFAULT.sub(r"\1", value), replaced)
-            if {"zuul", "gateway"} & {*path[:3]} and _WITH_DEFAULT.search(value):
-                conversion.remark("placeholders such as ${NAME:default} have their defaults")
+            _put(tree, path, resolved := _resolved(placeholders, value), replaced)
+            if {"zuul", "gateway"} & {*path[:3]} and resolved != value:
+                conversion.remark(
+                    "placeholders have their values in these files, or their defaults"
+                )
     return _with_lists(tree) or {}, security
+
+
+def _settings_in(document: Any) -> list[tuple[_Path, str]]:
+    found = []
+    for path, value in _flat(document, ()):
+        found.append((path, value))
+        if len(found) > _SETTINGS_MAX or len(path) > _DEPTH_MAX:
+            raise InvalidArgumentError("it has too many settings, or too deep", field="FILE")
+    return found
+
+
+def _resolved(placeholders: Placeholders, text: str) -> str:
+    try:
+        return str(placeholders.resolved(text))
+    except (InvalidArgumentError, RecursionError):
+        # Spring leaves it too, which `RewritePath` relies on for its `${group}`.
+        return text
 
 
 def _flat(tree: Any, path: _Path) -> Iterator[tuple[_Path, str]]:
@@ -114,3 +149,26 @@ def listed(value: object) -> list[str]:
     """Return the items of a setting that is a list, or text with commas."""
     items = value if isinstance(value, list) else str(value or "").split(",")
     return [text for each in items if (text := str(each).strip())]
+
+
+def section(tree: Plain, name: str) -> ForeignFields:
+    """Return the settings under a name with dots, which are empty if there are none."""
+    for step in name.split("."):
+        tree = found if isinstance(found := ForeignFields(tree).take(step), dict) else {}
+    return ForeignFields(tree, f"{name}.")
+
+
+def path_prefix(text: str) -> str:
+    """Return a prefix with a slash at its start and none at its end, or ""."""
+    return f"/{text.strip('/')}".removesuffix("/")
+
+
+def milliseconds(text: str) -> float:
+    """Read a duration such as `500`, `5s` or `PT1M30S`. A negative one, meaning none, is 0."""
+    amount, spelled = r"[0-9]{1,12}(?:\.[0-9]+)?", text.strip().lower()
+    if spelled.startswith("-"):
+        return 0
+    if not re.fullmatch(rf"{amount}([num]?s|[mhd])?|p({amount}d)?(t({amount}[hms])+)?", spelled):
+        raise NotCarriedError(f"{text:.40} is no duration")
+    parts = re.findall(f"({amount})([num]?s|[mhd])?", spelled)
+    return sum(float(number) * _UNITS_MS[unit or "ms"] for number, unit in parts)
