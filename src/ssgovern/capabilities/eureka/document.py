@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from ssgovern.api.foreign.http import json_bytes, parse_json
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import instance_id
+from ssgovern.model.hosts import is_any, without_brackets
 from ssgovern.wire.pb import model_pb2
 
 PROTOCOL = "eureka"
@@ -127,7 +128,8 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     zone = metadata.get("zone", zone)
     instance = model_pb2.Instance(
         id=our_name(_text(info.get("instanceId")) or extras.host_name),
-        host=address,
+        # Eureka's clients call `hostName`, so its server accepts any `ipAddr`.
+        host=extras.host_name if is_any(without_brackets(address)) else address,
         port=_NO_PORT if extras.is_portless else extras.used_port,
         weight=0.0 if extras.is_portless else _WEIGHT,
         status=NATIVE_STATUS[extras.status],

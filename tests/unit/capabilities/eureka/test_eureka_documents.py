@@ -84,6 +84,12 @@ def test_no_stored_document_poisons_the_readers(document: bytes, metadata: dict[
     )
 
 
+def test_a_wildcard_address_is_replaced_by_the_host_name() -> None:
+    """Callers of every protocol get a host that they can call."""
+    for address, host in (("0.0.0.0", "h"), ("::", "h"), ("10.0.0.1", "10.0.0.1")):
+        assert read_registration("a", MINIMAL | {"ipAddr": address}).instance.host == host
+
+
 PIECES = st.sampled_from(
     [
         *(b"<a>", b"</a>", b"<b c='d'/>", b"&e;", b"<!DOCTYPE a>"),
