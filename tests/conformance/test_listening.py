@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -63,3 +65,30 @@ def test_an_address_that_is_taken_leaves_no_other_open(run: Run) -> None:
         return still
 
     assert run(body) is False
+
+
+def test_waiting_connections_are_accepted_together(run: Run) -> None:
+    """200 connections need a few turns of the loop, and all send without Nagle's delay."""
+    opened: list[asyncio.BaseTransport] = []
+
+    class Noting(asyncio.Protocol):
+        def connection_made(self, transport: asyncio.BaseTransport) -> None:
+            opened.append(transport)
+
+    async def body() -> Any:
+        found, turns = await listen(Noting, "127.0.0.1", 0, backlog=256), 0
+        with ExitStack() as clients:
+            for _ in range(200):
+                clients.enter_context(socket.create_connection(found.address))
+            while len(opened) < 200:
+                turns += 1
+                await asyncio.sleep(0)
+            found.close()
+            for each in opened:
+                own = each.get_extra_info("socket")
+                assert own.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+                each.close()
+            await asyncio.sleep(0)
+        return turns
+
+    assert run(body) < 20
