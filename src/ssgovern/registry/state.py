@@ -46,6 +46,7 @@ from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import (
     APPLY_VERSION_WITH_MARKS,
+    APPLY_VERSION_WITH_OWNERLESS_MARKS,
     InstanceToRegister,
     PartRecord,
     Record,
@@ -322,8 +323,13 @@ class ShardState(Topics[Service]):
         own, operators = wanted, native_pb2.InstanceChange(reset=wanted.reset)
         if wanted.HasField("out_of_service"):
             operators.out_of_service = wanted.out_of_service
-        has_owner = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
-        if mine is None and change.any_owner and self._apply_version and has_owner:
+        before = service.decisions.get(entry.id, UNDECIDED)
+        overrides = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
+        if self._apply_version >= APPLY_VERSION_WITH_OWNERLESS_MARKS:
+            # An instance without an owner is changed in place, unless the change must outlive it,
+            # or an earlier override would hide the change.
+            overrides = overrides or wanted.mark_kept_ms > 0 or before.changes_document
+        if mine is None and change.any_owner and self._apply_version and overrides:
             # Store an operator's change as a decision, so that it still applies after the instance
             # is registered again. Operators' requests have `any_owner` set. Checking only that the
             # sender is not an owner (`mine is None`) would also match a former owner whose session
@@ -336,7 +342,7 @@ class ShardState(Topics[Service]):
             wanted.HasField("mark_kept_ms") and self._apply_version >= APPLY_VERSION_WITH_MARKS
         )
         decision = decide(
-            service.decisions.get(entry.id, UNDECIDED),
+            before,
             operators,
             own_document(mine or entry),
             allowed,

@@ -15,7 +15,7 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-APPLY_VERSION = 5
+APPLY_VERSION = 6
 """The newest supported apply version; see `Record.apply_version`."""
 APPLY_VERSION_WITH_CHECKS = 2
 """The first apply version that supports health checks.
@@ -33,6 +33,8 @@ APPLY_VERSION_WITH_SIGNS = 5
 """From this version on, every node that may drive a rollout knows its signs and `kept_out`."""
 APPLY_VERSION_WITH_STEP_RESULTS = 5
 """The first apply version in which the entries of transactions may have `Entry.version` 1."""
+APPLY_VERSION_WITH_OWNERLESS_MARKS = 6
+"""The first apply version in which an instance without an owner can have overrides."""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
 

@@ -75,3 +75,19 @@ def test_older_entries_are_applied_as_older_nodes_apply_them() -> None:
             shard.apply_version = version
             outcome = shard.apply(updated("new", "a", metadata_set=change, metadata_clear=True))
             assert (outcome.error is None) is is_accepted
+
+
+@pytest.mark.parametrize(
+    ("apply_version", "kept_ms", "weight"), [(5, 1, 10), (6, 0, 10), (6, 1, 1)]
+)
+def test_a_lasting_mark_needs_no_owner(apply_version: int, kept_ms: int, weight: float) -> None:
+    """From apply version 6 on it survives re-registration, and hides no operator's later change."""
+    shard = Shard(apply_version)
+    ownerless = registered("old", "a", weight=10.0, persistent=True)
+    ownerless.registered.session_id = b""
+    shard.apply(ownerless)
+    shard.apply(updated("other", "a", any_owner=True, weight=1.0, mark_kept_ms=kept_ms))
+    shard.apply(ownerless)
+    assert shown(shard) == (False, weight)
+    shard.apply(updated("other", "a", any_owner=True, weight=2.0))
+    assert shown(shard) == (False, 2.0)

@@ -23,7 +23,7 @@ from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, sh
 from ssgovern.registry.parts import Part
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
-from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS
+from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_OWNERLESS_MARKS
 
 NO_INSTANCES: Mapping[str, Instance] = MappingProxyType({})
 
@@ -272,8 +272,11 @@ class ShardLedger:
         owners = history.owners[name]
         is_owner = any(each.session_id == change.session_id for each in owners)
         visible = history.now[name]
-        has_owner = any(each.session_id for each in owners) or not visible.instance.healthy
-        if not is_owner and change.any_owner and record.apply_version and has_owner:
+        overrides = any(each.session_id for each in owners) or not visible.instance.healthy
+        if record.apply_version >= APPLY_VERSION_WITH_OWNERLESS_MARKS:
+            is_overridden = before.weight is not None or bool(before.pairs or before.removed)
+            overrides = overrides or wanted.mark_kept_ms > 0 or is_overridden
+        if not is_owner and change.any_owner and record.apply_version and overrides:
             for layer in layers:
                 _decide(layer, wanted, visible.session_id, owners)
             wanted = native_pb2.InstanceChange(
