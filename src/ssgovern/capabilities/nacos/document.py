@@ -42,6 +42,8 @@ class NacosExtras(NamedTuple):
     weight: float = 0.0
     """The original Nacos weight, stored only if our weight cannot represent it."""
     is_portless: bool = False
+    has_brackets: bool = False
+    """Whether the IPv6 address was registered in brackets."""
 
 
 def extras_of(instance: model_pb2.Instance) -> NacosExtras:
@@ -52,8 +54,12 @@ def extras_of(instance: model_pb2.Instance) -> NacosExtras:
     try:
         values = parse_json(foreign.document)
         fields = Fields(values if isinstance(values, dict) else {})
-        is_portless = fields.flag("portless", default=False)
-        return NacosExtras(fields.text("holder"), fields.number("weight", 0.0), is_portless)
+        return NacosExtras(
+            fields.text("holder"),
+            fields.number("weight", 0.0),
+            fields.flag("portless", default=False),
+            fields.flag("brackets", default=False),
+        )
     except InvalidArgumentError:
         return NacosExtras()
 
@@ -117,16 +123,19 @@ def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
     elif not fields.flag("healthy", default=True):
         instance.status = model_pb2.STATUS_DOWN
     is_beyond_ours = not port or weight == limits.WEIGHT_MAX
-    if holder or is_beyond_ours:
+    has_brackets = host != fields.text("ip")
+    if holder or is_beyond_ours or has_brackets:
         own_weight = fields.number("weight", 1.0) if is_beyond_ours else 0.0
-        instance.foreign.document = _document(holder, own_weight, is_portless=not port)
+        instance.foreign.document = _document(
+            NacosExtras(holder, own_weight, not port, has_brackets)
+        )
     return instance
 
 
 @lru_cache(maxsize=1024)
-def _document(holder: str, weight: float, *, is_portless: bool) -> bytes:
-    extras = {"holder": holder, "weight": weight, "portless": is_portless}
-    return json_bytes({name: value for name, value in extras.items() if value})
+def _document(extras: NacosExtras) -> bytes:
+    named = zip(("holder", "weight", "portless", "brackets"), extras, strict=True)
+    return json_bytes({name: value for name, value in named if value})
 
 
 def with_probe(instance: model_pb2.Instance) -> model_pb2.Instance:
@@ -159,20 +168,24 @@ class HeartbeatTimes(NamedTuple):
     lifetime: Lifetime = Lifetime(15_000, 30_000)
 
 
+_USUAL = HeartbeatTimes()
+_INTERVAL, _TIMEOUT = "preserved.heart.beat.interval", "preserved.heart.beat.timeout"
+_REMOVAL = "preserved.ip.delete.timeout"
+
+
 def beating_of(metadata: Mapping[str, str]) -> HeartbeatTimes:
     """Read the heartbeat settings from an instance's metadata. Raises InvalidArgumentError."""
-    fields, usual = Fields(metadata), HeartbeatTimes()
-    interval_ms = fields.whole("preserved.heart.beat.interval", 0) or usual.interval_ms
-    unhealthy_ms = fields.whole("preserved.heart.beat.timeout", 0)
-    remove_ms = fields.whole("preserved.ip.delete.timeout", 0)
+    fields = Fields(metadata)
+    interval_ms = fields.whole(_INTERVAL, 0) or _USUAL.interval_ms
+    unhealthy_ms = fields.whole(_TIMEOUT, 0)
+    remove_ms = fields.whole(_REMOVAL, 0)
     lifetime = Lifetime(
-        unhealthy_ms or usual.lifetime.unhealthy_after_ms,
-        remove_ms or usual.lifetime.remove_after_ms,
+        unhealthy_ms or _USUAL.lifetime.unhealthy_after_ms,
+        remove_ms or _USUAL.lifetime.remove_after_ms,
     )
     if interval_ms > min(lifetime):
         raise InvalidArgumentError(
-            "preserved.heart.beat.interval must not exceed preserved.heart.beat.timeout and "
-            "preserved.ip.delete.timeout",
+            f"{_INTERVAL} must not exceed {_TIMEOUT} and {_REMOVAL}",
             field="metadata",
         )
     return HeartbeatTimes(interval_ms, lifetime)
@@ -214,6 +227,12 @@ def cluster_of(instance: model_pb2.Instance) -> str:
     return instance.zone or DEFAULT_CLUSTER
 
 
+def ip_of(instance: model_pb2.Instance) -> str:
+    """Return an instance's host as it was registered."""
+    host = instance.host
+    return f"[{host}]" if ":" in host and extras_of(instance).has_brackets else host
+
+
 def write_instance(service: SpelledKey, instance: model_pb2.Instance) -> dict[str, object]:
     """Return an instance as Nacos lists it."""
     port, weight = instance.port, round(instance.weight / _WEIGHT_FACTOR, 8)
@@ -225,10 +244,10 @@ def write_instance(service: SpelledKey, instance: model_pb2.Instance) -> dict[st
     metadata = dict(sorted(instance.metadata.items()))
     if instance.version and instance.foreign.protocol != PROTOCOL:
         metadata.setdefault("version", instance.version)
-    cluster = cluster_of(instance)
+    ip, cluster = ip_of(instance), cluster_of(instance)
     return {
-        "instanceId": f"{instance.host}#{port}#{cluster}#{service.grouped}",
-        "ip": instance.host,
+        "instanceId": f"{ip}#{port}#{cluster}#{service.grouped}",
+        "ip": ip,
         "port": port,
         "weight": weight,
         "healthy": is_healthy(instance),
@@ -237,4 +256,13 @@ def write_instance(service: SpelledKey, instance: model_pb2.Instance) -> dict[st
         "clusterName": cluster,
         "serviceName": service.grouped,
         "metadata": metadata,
+        "instanceHeartBeatInterval": _time_in(metadata, _INTERVAL, _USUAL.interval_ms),
+        "instanceHeartBeatTimeOut": _time_in(metadata, _TIMEOUT, _USUAL.lifetime[0]),
+        "ipDeleteTimeout": _time_in(metadata, _REMOVAL, _USUAL.lifetime[1]),
+        "instanceIdGenerator": metadata.get("preserved.instance.id.generator", "simple"),
     }
+
+
+def _time_in(metadata: Mapping[str, str], key: str, default_ms: int) -> int:
+    text = metadata.get(key, "")
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 19 else default_ms

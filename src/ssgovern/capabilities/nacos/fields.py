@@ -12,6 +12,14 @@ from ssgovern.api.foreign.http import json_bytes, parse_json
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 
 _WHOLE_MAX = 1 << 63
+_TRUE, _FALSE = ("true", "on", "yes", "1"), ("false", "off", "no", "0")
+"""The words that Spring accepts for a boolean."""
+_V1_WORDS = (*_TRUE, *_FALSE, "t", "y", "f", "n")
+_V1_TRUE = {
+    **dict.fromkeys(("enabled", "enable", "healthy", "ephemeral"), ("true", "on", "yes", "t", "y")),
+    "healthyOnly": ("true",),
+}
+"""The words that mean true in version 1 of the naming API, where even `1` means false."""
 
 
 class Fields:
@@ -48,9 +56,9 @@ class Fields:
         if isinstance(value, bool):
             return value
         text = self.text(name).lower()
-        if text not in ("", "true", "false"):
+        if text and text not in _TRUE and text not in _FALSE:
             raise _invalid(name, "true or false")
-        return text == "true" if text else default
+        return text in _TRUE if text else default
 
     def number(self, name: str, default: float) -> float:
         """Return a finite number."""
@@ -96,6 +104,8 @@ class Fields:
     def pairs(self, name: str) -> dict[str, str]:
         """Return a map of strings, from an object or from `key=value,key=value`."""
         value = self.values.get(name)
+        if value == "null":
+            return {}
         if isinstance(value, str) and value and not value.lstrip().startswith("{"):
             split = [each.partition("=") for each in value.split(",")]
             if not all(equals for _, equals, _ in split):
@@ -112,6 +122,18 @@ class Fields:
         if value is None or value == "":
             return default
         return parse_json(value) if isinstance(value, str) else value
+
+
+def as_naming_v1(fields: Fields) -> Fields:
+    """Trim the values and decide the booleans, as version 1 of Nacos's naming API does.
+
+    An unknown word stays an error, where Nacos would take `enabled=ture` for false.
+    """
+    values: dict[str, object] = {name: fields.text(name).strip() for name in fields.values}
+    for name, true_words in _V1_TRUE.items():
+        if (word := fields.text(name).strip().lower()) in _V1_WORDS:
+            values[name] = word in true_words
+    return Fields(values)
 
 
 def _invalid(name: str, expected: str) -> InvalidArgumentError:

@@ -6,6 +6,7 @@ Invariant: a caller without `config-read-secret` gets neither secret content nor
 from __future__ import annotations
 
 import hashlib
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import NamedTuple
@@ -20,9 +21,12 @@ from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.names import NacosNames, SpelledKey
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
+
+_logger = logging.getLogger("ssgovern.nacos")
 
 APP_LABEL, TAGS_LABEL, KEY_LABEL = "appName", "config_tags", "encryptedDataKey"
 """The names of the labels in which an item's Nacos-specific attributes are stored."""
@@ -60,8 +64,10 @@ class Publication(NamedTuple):
 
     `text` may also mean "unspecified", because Java clients send `text` by default.
     """
-    description: str
+    description: str | None
+    """None keeps the item's description."""
     labels: Mapping[str, str]
+    """An empty value removes its label."""
     addresses: list[str]
     """The client addresses of a beta release; empty for a release to all clients."""
     if_md5: str
@@ -78,25 +84,34 @@ def read_publication(fields: Fields) -> Publication:
             field="tag",
         )
     labels = {
-        APP_LABEL: fields.text("appName"),
-        TAGS_LABEL: fields.text("config_tags", "configTags"),
+        APP_LABEL: _given(fields, "appName"),
+        TAGS_LABEL: _given(fields, "config_tags", "configTags"),
+        # The old data key is never kept, because it is valid only for the old content.
         KEY_LABEL: fields.text("encryptedDataKey"),
     }
     return Publication(
         content,
         type_of(fields.text("type")),
-        fields.text("desc"),
-        {name: value for name, value in labels.items() if value},
+        _given(fields, "desc"),
+        {name: value for name, value in labels.items() if value is not None},
         [each.strip() for each in fields.text("betaIps").split(",") if each.strip()],
         fields.text("casMd5"),
     )
 
 
+def _given(fields: Fields, *names: str) -> str | None:
+    """Return a parameter even if it is empty; None if it is absent."""
+    is_given = any(fields.values.get(name) is not None for name in names)
+    return fields.text(*names) if is_given else None
+
+
 class NacosItems:
     """Reads and changes configuration items for Nacos clients. Methods raise `SsGovernError`s."""
 
-    def __init__(self, context: ProtocolContext) -> None:
+    def __init__(self, context: ProtocolContext, names: NacosNames) -> None:
         self._context = context
+        self._names = names
+        self._warned: set[str] = set()
         self.cached = CachedItems(context)
 
     def _for(self, caller: Caller) -> ItemsFor:
@@ -152,8 +167,9 @@ class NacosItems:
 
     # --- changing --------------------------------------------------------------------------
 
-    async def publish(self, caller: Caller, key: ServiceKey, wanted: Publication) -> None:
+    async def publish(self, caller: Caller, item: SpelledKey, wanted: Publication) -> None:
         """Publish a version."""
+        key = item.key
         latest = await self._for(caller).reading_with(PUBLISH).latest(key)
         before = latest.versions[0] if latest.present else pb.ConfigVersion()
         if_version = None
@@ -167,14 +183,25 @@ class NacosItems:
                 await self._compare(caller, key, number, wanted.if_md5)
         version = pb.ConfigVersion(content=wanted.content)
         version.type = wanted.type if wanted.type != _TEXT else before.type or type_of(key.service)
-        version.description = wanted.description or before.description
-        # Drop the old encryption data key, which is valid only for the old content.
-        kept = {name: value for name, value in before.labels.items() if name != KEY_LABEL}
-        version.labels.update({**kept, **wanted.labels})
+        version.description = (
+            before.description if wanted.description is None else wanted.description
+        )
+        kept = {name: value for name, value in before.labels.items() if name not in wanted.labels}
+        version.labels.update(kept | {name: text for name, text in wanted.labels.items() if text})
         if wanted.addresses:
             version.audience.names.extend(wanted.addresses)
         was_secret = bool(latest.versions) and latest.versions[0].secret
         await self._change(caller, key, version, if_version, was_secret=was_secret)
+        for merged in self._names.merged_in(item):
+            if merged not in self._warned:
+                self._warned.add(merged)
+                _logger.warning(
+                    "the Nacos client %s published %s: %s here, so their items overwrite each "
+                    "other. If Nacos kept them apart, rename one",
+                    caller.address,
+                    key.service,
+                    merged,
+                )
 
     async def delete(self, caller: Caller, key: ServiceKey) -> None:
         """Delete an item, if it exists."""

@@ -5,6 +5,7 @@ Invariant: responses spell names as the client did, because the client uses them
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
@@ -50,6 +51,13 @@ class NacosNames(NamedTuple):
         if joint:
             group, name = inner_group, service
         return self.item(namespace, group, name)
+
+    def merged_in(self, item: SpelledKey) -> Iterator[str]:
+        """Describe each part of an item's name that Nacos would keep apart from its own default."""
+        if item.group == DEFAULT_GROUP:
+            yield f"the groups {DEFAULT_GROUP} and {NACOS_GROUP} are one"
+        if item.namespace == self.public != PUBLIC:
+            yield f"the namespaces {self.public} and {PUBLIC} are one"
 
 
 def our_group(written: str) -> str:

@@ -9,7 +9,7 @@ instances that were registered through other protocols, whatever their ids.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -236,9 +236,27 @@ def requested_change(fields: Fields, instance: model_pb2.Instance) -> native_pb2
     if fields.has("weight") and (weight := document.our_weight(fields)) != instance.weight:
         change.weight = weight
     if fields.has("metadata"):
-        wanted, present = fields.pairs("metadata"), instance.metadata
-        change.metadata_set.update(
-            {key: value for key, value in wanted.items() if present.get(key) != value}
-        )
-        change.metadata_remove.extend(sorted(key for key in present if key not in wanted))
+        _lay_over(change, instance, fields.pairs("metadata"))
     return change
+
+
+def _lay_over(
+    change: native_pb2.InstanceChange, instance: model_pb2.Instance, wanted: Mapping[str, str]
+) -> None:
+    """Lay `wanted` over the registered metadata, in place of the pairs of earlier updates."""
+    own, shown = instance.own, dict(instance.metadata)
+    registered = dict(own.metadata.pairs) if own.HasField("metadata") else shown
+    # The keys that an operator has removed stay removed.
+    removed = sorted(registered.keys() - shown.keys() - wanted.keys())
+    result = {key: value for key, value in {**registered, **wanted}.items() if key not in removed}
+    if result == shown:
+        return
+    if own.HasField("metadata"):
+        # Only a reset uncovers a registered value, and it also ends the override of the weight.
+        change.reset = True
+        change.metadata_remove.extend(removed)
+        if own.HasField("weight") and not change.HasField("weight"):
+            change.weight = instance.weight
+    change.metadata_set.update(
+        {key: value for key, value in wanted.items() if registered.get(key) != value}
+    )

@@ -19,9 +19,9 @@ from ssgovern.node.lifecycle import RunContext
 async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     """Serve Nacos clients during the block."""
     context, settings = await node.protocol(), node.settings
-    items = NacosItems(context)
+    names = NacosNames(settings.namespace)
     naming = Naming(context, probes_persistent=settings.probe_persistent)
-    parts = NacosParts(context, NacosNames(settings.namespace), naming, items)
+    parts = NacosParts(context, names, naming, NacosItems(context, names))
     async with (
         context.serving_http(settings.host, settings.port, dialect_of(parts)),
         GrpcPort(parts).serving(settings.host, settings.port + GRPC_PORT_OFFSET),

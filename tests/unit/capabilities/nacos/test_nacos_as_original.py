@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from foreign import Served
-from nacos_clients import hosts, with_nacos
+from nacos_clients import connected, hosts, with_nacos
 
 INSTANCE, CONFIGS = "/nacos/v1/ns/instance", "/nacos/v1/cs/configs"
 
@@ -96,3 +96,80 @@ def test_persistent_instances_are_probed_where_allowed(
                 await asyncio.sleep(0.1)
 
     with_nacos(tmp_path, body, {"nacos.probe_persistent": probes})
+
+
+@pytest.mark.parametrize("ephemeral", ["true", "false"])
+def test_an_update_lies_over_the_registration(tmp_path: Path, ephemeral: str) -> None:
+    """It keeps the registered keys, replaces earlier updates, and survives re-registration."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        at = {"serviceName": "s", "ip": "127.0.0.2", "port": "80", "ephemeral": ephemeral}
+
+        async def after(method: str, **more: str) -> tuple[float, dict[str, str]]:
+            assert (await http.request(method, INSTANCE, data=at | more)).text == "ok"
+            [host] = await hosts(http, "s")
+            return host["weight"], host["metadata"]
+
+        await after("POST", metadata="a=1,b=1")
+        updated = await after("PUT", weight="0", metadata="b=2,c=2")
+        assert updated == (0, {"a": "1", "b": "2", "c": "2"})
+        assert await after("POST", metadata="a=3,b=3") == (0, {"a": "3", "b": "2", "c": "2"})
+        assert await after("PUT", metadata="d=4") == (0, {"a": "3", "b": "3", "d": "4"})
+        assert await after("PUT", metadata="{}") == (0, {"a": "3", "b": "3"})
+        assert await after("POST", metadata="b=5") == (0, {"b": "5"})
+
+    with_nacos(tmp_path, body, {"nacos.probe_persistent": "false"})
+
+
+def test_parameters_and_addresses_keep_nacoss_meaning(tmp_path: Path) -> None:
+    """Booleans are read as each API version reads them, and brackets come back."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        for ip in ("[2001:db8::1]", "2001:db8::2"):
+            at = {"serviceName": "s", "ip": ip, "port": " 80 ", "metadata": "null"}
+            assert (await http.post(INSTANCE, data=at)).text == "ok"
+        listed = await hosts(http, "s", healthyOnly="0")
+        assert [each["ip"] for each in listed] == ["[2001:db8::1]", "2001:db8::2"]
+        assert (await served.registry.get("s"))[0].host == "2001:db8::1"
+        for version, word, count in ((1, "0", 1), (1, "y", 2), (1, "1", 1), (2, "1", 2)):
+            await http.put(f"/nacos/v{version}/ns/instance", data=at | {"enabled": word})
+            assert len(await hosts(http, "s")) == count, (version, word)
+        assert (await http.put(INSTANCE, data=at | {"enabled": "ture"})).status_code == 400
+
+    with_nacos(tmp_path, body)
+
+
+def test_an_empty_attribute_is_removed(tmp_path: Path) -> None:
+    """An absent one is kept; and an absent item has the fields that the Rust client needs."""
+
+    async def body(served: Served) -> None:
+        http, item = served.http["nacos"], {"dataId": "a", "group": "G"}
+        for given, shown in (("x", "x"), (None, "x"), ("", "")):
+            more = {} if given is None else {"desc": given, "config_tags": given}
+            await http.post(CONFIGS, data=item | more | {"content": "same"})
+            found = (await http.get(CONFIGS, params=item | {"show": "all"})).json()
+            assert (found["desc"], found["configTags"]) == (shown, shown)
+        assert 0 < found["createTime"] <= found["modifyTime"]
+        assert (await http.get(CONFIGS, params=item | {"beta": "true"})).json()["data"] is None
+        async with connected(served.ports["nacos"]) as client:
+            absent = await client.ask("ConfigQueryRequest", dataId="b", group="G")
+        assert (absent["errorCode"], absent["lastModified"], absent["beta"]) == (300, 0, False)
+
+    with_nacos(tmp_path, body)
+
+
+def test_merged_names_are_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """The group and the namespace `default` each cause one warning; Nacos's own names none."""
+
+    async def body(served: Served) -> None:
+        assert await publish(served, "a", "1") == 200
+        assert "overwrite" not in caplog.text
+        for content in "23":
+            form = {"dataId": "a", "group": "default", "tenant": "default", "content": content}
+            await served.http["nacos"].post(CONFIGS, data=form)
+        assert caplog.text.count("the groups default and DEFAULT_GROUP are one") == 1
+        assert caplog.text.count("the namespaces default and public are one") == 1
+
+    with_nacos(tmp_path, body)

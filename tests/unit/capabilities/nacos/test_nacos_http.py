@@ -57,6 +57,10 @@ def test_a_registration_reads_back_as_written(tmp_path: Path) -> None:
             "ephemeral": True,
             "serviceName": "DEFAULT_GROUP@@orders",
             "metadata": {"k": "v", "version": "3"},
+            "instanceHeartBeatInterval": 5000,
+            "instanceHeartBeatTimeOut": 15000,
+            "ipDeleteTimeout": 30000,
+            "instanceIdGenerator": "simple",
         }
         assert await hosts(http, "DEFAULT_GROUP@@orders", groupName="ignored") == [expected]
         [ours] = await served.registry.get("orders")

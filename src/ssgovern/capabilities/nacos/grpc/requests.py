@@ -36,6 +36,12 @@ log = logging.getLogger("ssgovern.nacos")
 _NO_ITEM, _UNREGISTERED, _NO_HANDLER, _FORBIDDEN, _BUG, _UNPARSABLE = 300, 301, 302, 403, 500, 502
 _ERROR = "ErrorResponse"
 _REGISTER, _DEREGISTER = "registerInstance", "deregisterInstance"
+_ALWAYS_PRESENT: Mapping[str, Mapping[str, object]] = {
+    "ConfigQueryResponse": {"lastModified": 0, "beta": False},
+    "ConfigChangeBatchListenResponse": {"changedConfigs": []},
+    "ServiceListResponse": {"count": 0},
+}
+"""The members that Nacos also sends with a failure. The Rust client needs them to parse it."""
 
 
 class _GrpcRequest(NamedTuple):
@@ -130,7 +136,8 @@ class GrpcRequests:
     def _failure(self, type_: str, request_id: str, code: int, message: str) -> bytes:
         self._context.count("5xx" if code >= _BUG and code != _UNPARSABLE else "4xx")
         body = {"resultCode": 500, "errorCode": code, "success": False, "message": message}
-        return write_payload(type_, json_bytes({**body, "requestId": request_id}))
+        always = _ALWAYS_PRESENT.get(type_, {})
+        return write_payload(type_, json_bytes({**body, **always, "requestId": request_id}))
 
     # --- naming ----------------------------------------------------------------------------
 
@@ -209,9 +216,9 @@ class GrpcRequests:
 
     async def _publish(self, request: _GrpcRequest) -> bytes:
         _, caller, body = request
-        key = self._item(body).key
+        item = self._item(body)
         wanted = read_publication(Fields({**body.inner("additionMap").values, **_given(body)}))
-        await self._parts.items.publish(caller, key, wanted)
+        await self._parts.items.publish(caller, item, wanted)
         return b""
 
     async def _remove(self, request: _GrpcRequest) -> bytes:

@@ -112,7 +112,10 @@ async def details(call: NacosCall) -> Response:
     """Return an item's present version with its attributes."""
     item = call.item()
     version = await call.parts.items.read(call.caller, item.key)
+    oldest = (await call.parts.items.history(call.caller, item.key) or [version])[-1]
     more = {
+        **dict.fromkeys(("createIp", "use", "effect", "schema"), ""),
+        "createTime": oldest.published_at_ms,
         "desc": version.description,
         "configTags": version.labels.get(TAGS_LABEL, ""),
         "createUser": version.author,
@@ -125,7 +128,7 @@ async def beta(call: NacosCall) -> Response:
     """Return an item's version on trial."""
     item = call.item()
     version = await call.parts.items.trial(call.caller, item.key)
-    answer: dict[str, object] = {"code": 200, "message": "query beta ok"}
+    answer: dict[str, object] = {"code": 200, "message": "query beta ok", "data": None}
     if version is not None and version.audience is not None:
         answer["data"] = {**_described(item, version), "betaIps": ",".join(version.audience.names)}
     return call.json(answer)
@@ -139,6 +142,8 @@ def _entry(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
     return _described(item, version) | {
         "lastId": -1,
         "srcIp": "",
+        "grayName": "" if version.audience is None else "beta",
+        "extInfo": "",
         "srcUser": version.author,
         "opType": "D" if version.deleted else "I" if version.version == 1 else "U",
         "publishType": "formal" if version.audience is None else "gray",

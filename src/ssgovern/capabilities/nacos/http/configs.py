@@ -77,10 +77,10 @@ async def read(call: NacosCall) -> Response:
 
 async def publish(call: NacosCall) -> Response:
     """Publish a version."""
-    key, headers = call.item().key, call.request.headers
+    item, headers = call.item(), call.request.headers
     in_headers = {name: headers.get(name.lower()) for name in ("casMd5", "betaIps")}
     wanted = read_publication(Fields({**in_headers, **call.fields.values}))
-    await call.parts.items.publish(call.caller, key, wanted)
+    await call.parts.items.publish(call.caller, item, wanted)
     return call.json(value=True)
 
 

@@ -21,7 +21,7 @@ from ssgovern.api.foreign.http import (
     text_response,
 )
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.fields import Fields, as_naming_v1
 from ssgovern.capabilities.nacos.http import browsing, configs, services
 from ssgovern.capabilities.nacos.http.call import (
     NO_INSTANCE,
@@ -131,6 +131,8 @@ async def _authenticated(
         caller = await callers.by_password(fields.text("username"), password, request.address)
     else:
         caller = await callers.by_header(headers.get("authorization", ""), request.address)
+    if "/v1/ns/" in request.raw_path:
+        fields = as_naming_v1(fields)
     return await handle(NacosCall(parts, request, caller, fields, version))
 
 

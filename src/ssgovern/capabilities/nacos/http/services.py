@@ -67,7 +67,8 @@ async def update(call: NacosCall) -> Response:
 
 async def set_health(call: NacosCall) -> Response:
     """Set the health of an instance."""
-    call.fields.required("healthy")
+    if not call.fields.has("healthy"):
+        call.fields.required("healthy")
     is_healthy = call.fields.flag("healthy", default=True)
     status = model_pb2.STATUS_UP if is_healthy else model_pb2.STATUS_DOWN
 
@@ -100,7 +101,8 @@ async def change_metadata(call: NacosCall) -> Response:
         if not addresses or (each.host, each.port) in addresses:
             await parts.naming.change_one(call.caller, key, each, lambda _: change)
             kind = "ephemeral" if document.is_ephemeral(each) else "persist"
-            updated.append(f"{each.host}:{each.port}:unknown:{document.cluster_of(each)}:{kind}")
+            address = f"{document.ip_of(each)}:{each.port}"
+            updated.append(f"{address}:unknown:{document.cluster_of(each)}:{kind}")
     return call.json({"updated": updated})
 
 
@@ -160,7 +162,7 @@ async def service(call: NacosCall) -> Response:
         "groupName": named.group,
         "protectThreshold": 0.0,
         "metadata": {},
-        "selector": {"type": "none"},
+        "selector": {"type": "none", "contextType": "NONE"},
     }
     if call.version == 1:
         described |= {"namespaceId": namespace, "name": named.key.service}
