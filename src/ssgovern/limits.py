@@ -763,12 +763,15 @@ FOREIGN_PARAMETERS_MAX = 256
 """Pairs in one query or form."""
 FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
-FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
+FOREIGN_FOLLOWED_DEFAULT = 50_000
 """A node answers the clients of other registries' protocols from local copies of services and
-groups. This is the most copies that it keeps.
+groups. This is the default of `limits.followed_max`, the most copies of each kind that it keeps.
 
 At the limit, the least recently used copy is dropped.
 """
+FOREIGN_FOLLOWED_PER_CLIENT_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
+"""How many copies one of a node's own clients follows. The node opens another client for more."""
+FOREIGN_FULL_LOG_MS = 60_000
 FOREIGN_GROUPS_MAX = 256
 """How many groups a node may copy in full. To keep such a copy up to date, it must subscribe at
 every node.

@@ -43,8 +43,8 @@ class ClusterClient:
     def __init__(self, connect: Callable[..., Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
-        self._followers: dict[type[DocumentView], Registry] = {}
-        """Extra clients used only for subscriptions, one for each `DocumentView` class."""
+        self._followers: dict[tuple[type[DocumentView], int], Registry] = {}
+        """Extra clients used only for subscriptions, by `DocumentView` class and number."""
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
@@ -96,20 +96,20 @@ class ClusterClient:
         """
         return RemoteChanges(await self.watches(PositionView), target, reach)
 
-    async def watches(self, view: type[DocumentView]) -> Watches:
+    async def watches(self, view: type[DocumentView], number: int = 0) -> Watches:
         """Return the subscription manager that keeps each topic in an object of the class `view`.
 
-        Each view class gets its own client, which is opened on first use. Raises the same errors as
-        `registry`.
+        Each view class and `number` gets its own client, which is opened on first use. Raises the
+        same errors as `registry`.
         """
         async with self._opening:
             self._check_open()
-            if view not in self._followers:
+            if (view, number) not in self._followers:
                 follower = self._connect()
                 follower._watches.view_of = view
                 await follower.open()
-                self._followers[view] = follower
-            return self._followers[view]._watches
+                self._followers[view, number] = follower
+            return self._followers[view, number]._watches
 
     async def _open(self) -> Registry:
         async with self._opening:

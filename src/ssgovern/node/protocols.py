@@ -41,8 +41,9 @@ async def serving(
     node: Node, config: ServerConfig, runtime: Runtime
 ) -> AsyncIterator[dict[str, ProtocolContext]]:
     """Yield the context of each protocol, by name, and run what they share during the block."""
-    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms)
-    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms)
+    most = config.limits.followed_max
+    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms, most)
+    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
     async with TaskGroup() as tasks, AsyncExitStack() as running:

@@ -11,9 +11,12 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import logging
+import math
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Generic, TypeAlias, TypeVar, cast
 
 from google.protobuf.message import Message
@@ -29,6 +32,8 @@ from ssgovern.errors import OverloadedError, UnavailableError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, check_name, valid_key
 from ssgovern.model.topics import topic_of
 from ssgovern.wire.pb import configuration_pb2, model_pb2
+
+_logger = logging.getLogger("ssgovern.node")
 
 M = TypeVar("M", bound=Message)
 
@@ -245,6 +250,25 @@ class CachedTopic(Generic[M]):
         self.notify()
 
 
+class CacheFullError(OverloadedError):
+    """The node cannot follow another topic, though another node may."""
+
+
+@dataclass(slots=True)
+class _Room:
+    """The counts that limit a cache, which its views for the ports share."""
+
+    by_client: dict[Watches, int] = field(default_factory=dict)
+    """The number of subscriptions of each of the node's own clients."""
+    groups: int = 0
+    is_full: bool = False
+    """Whether all subscriptions were found in use during this turn of the loop."""
+    logged_s: float = -math.inf
+
+    def on_next_turn(self) -> None:
+        self.is_full = False
+
+
 class TopicCache(Generic[M]):
     """The subscriptions to one kind of topic, which all protocols of a node share.
 
@@ -252,13 +276,18 @@ class TopicCache(Generic[M]):
     """
 
     def __init__(
-        self, cluster_client: ClusterClient, kind: type[TopicCopy[M]], wall_ms: Callable[[], int]
+        self,
+        cluster_client: ClusterClient,
+        kind: type[TopicCopy[M]],
+        wall_ms: Callable[[], int],
+        followed_max: int = limits.FOREIGN_FOLLOWED_DEFAULT,
     ) -> None:
         self.clock = ChangeClock(wall_ms)
         self._cluster_client = cluster_client
         self._kind = kind
         self._loop = asyncio.get_running_loop()
-        self._watches: Watches | None = None
+        self._followed_max = followed_max
+        self._room = _Room()
         self._topics: OrderedDict[Target, CachedTopic[M]] = OrderedDict()
         """The subscriptions, with the least recently used first."""
         self._written: OrderedDict[ServiceKey, tuple[int, float]] = OrderedDict()
@@ -323,10 +352,11 @@ class TopicCache(Generic[M]):
     async def open(self, target: Target) -> CachedTopic[M]:
         """Subscribe to a target if necessary, without waiting, so that many can load at once.
 
-        Raises InvalidArgumentError for an invalid name, and OverloadedError.
+        Raises InvalidArgumentError for an invalid name, and CacheFullError.
         """
-        if self._watches is None:
-            self._watches = await self._cluster_client.watches(self._kind)
+        by_client, most = self._room.by_client, limits.FOREIGN_FOLLOWED_PER_CLIENT_MAX
+        while (watches := next((each for each, n in by_client.items() if n < most), None)) is None:
+            by_client.setdefault(await self._cluster_client.watches(self._kind, len(by_client)), 0)
         found = self._topics.get(target)
         if found is None or found.watch.error is not None:
             if found is None:
@@ -334,8 +364,9 @@ class TopicCache(Generic[M]):
                 self._make_room(target)
             else:
                 self._drop(found)
-            found = CachedTopic(target, self._kind, self._watches, self.clock)
+            found = CachedTopic(target, self._kind, watches, self.clock)
             self._topics[target] = found
+            self._count(found, 1)
         self._use(found)
         if not isinstance(target, Pattern):
             self.note_reader(found)
@@ -392,23 +423,55 @@ class TopicCache(Generic[M]):
 
     def _make_room(self, target: Target) -> None:
         # Groups have room of their own, so that many single topics cannot crowd them out.
-        peers: Collection[CachedTopic[M]] = self._topics.values()
-        most = limits.FOREIGN_FOLLOWED_MAX
         if isinstance(target, Pattern):
-            peers = [each for each in peers if isinstance(each.target, Pattern)]
-            most = limits.FOREIGN_GROUPS_MAX
-        if len(peers) < most:
+            if self._room.groups < limits.FOREIGN_GROUPS_MAX:
+                return
+            groups = (each for each in self._topics.values() if isinstance(each.target, Pattern))
+            unused = next(filter(_is_unused, groups), None)
+        elif len(self._topics) < self._followed_max:
             return
-        unused = next((each for each in peers if not each.is_in_use and each.watch.is_loaded), None)
+        else:
+            unused = self._maybe_unused()
         if unused is None:
-            raise OverloadedError(
-                f"this node follows {most} {self._kind.plural} or groups already: ask another node",
-                limit=most,
-            )
+            raise self._full(target)
         self._drop(unused)
+
+    def _maybe_unused(self) -> CachedTopic[M] | None:
+        """Return the least recently used subscription that nothing depends on."""
+        room, topics = self._room, self._topics
+        if room.is_full:
+            # One request can name thousands of items, and each would search the whole cache.
+            return None
+        for _ in range(len(topics)):
+            oldest = next(iter(topics.values()))
+            if _is_unused(oldest):
+                return oldest
+            topics.move_to_end(oldest.target)
+        room.is_full = True
+        self._loop.call_soon(room.on_next_turn)
+        return None
+
+    def _full(self, target: Target) -> CacheFullError:
+        """Return the error for a target that does not fit, and log it from time to time."""
+        most, what, cure = self._followed_max, self._kind.plural, "raise limits.followed_max"
+        if isinstance(target, Pattern):
+            most, what, cure = limits.FOREIGN_GROUPS_MAX, f"groups of {what}", "use fewer groups"
+        reason = f"this node follows {most} {what} already: ask another node, or {cure}"
+        if (
+            now_s := self._loop.time()
+        ) >= self._room.logged_s + limits.FOREIGN_FULL_LOG_MS / 1000.0:
+            self._room.logged_s = now_s
+            _logger.error("cannot follow %s for a client: %s", target, reason)
+        return CacheFullError(reason, limit=most)
+
+    def _count(self, topic: CachedTopic[M], change: int) -> None:
+        self._room.by_client[topic.watches] += change
+        if isinstance(topic.target, Pattern):
+            self._room.groups += change
 
     def _drop(self, topic: CachedTopic[M]) -> None:
         del self._topics[topic.target]
+        self._count(topic, -1)
         topic.watches.release(topic.watch, topic)
         for callback in topic.on_dropped:
             callback()
@@ -422,6 +485,10 @@ class TopicCache(Generic[M]):
             for each in list(self._topics.values()):
                 if each.used_s < before_s and not each.is_in_use:
                     self._drop(each)
+
+
+def _is_unused(topic: CachedTopic[Any]) -> bool:
+    return not topic.is_in_use and topic.watch.is_loaded
 
 
 def _check_target(target: Target) -> None:

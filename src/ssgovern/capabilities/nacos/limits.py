@@ -42,6 +42,13 @@ configuration items in addition.
 
 The limit also applies to the number of items in one long poll.
 """
+NACOS_SEND_AWAY_MS = 30_000
+"""After a listen request has failed for lack of room, the client's next ones succeed for this long.
+
+A client repeats a failed request at once, and sees no change of any item until one succeeds.
+"""
+NACOS_SENT_AWAY_MAX = 10_000
+"""How many such clients a node remembers."""
 NACOS_RENDERINGS_MAX = 8
 """How many different encodings of one service's instance list a node caches."""
 NACOS_PAGE_MAX = 500

@@ -1,8 +1,8 @@
 """Finds out which of the items that a Nacos client listens to have changed.
 
 It compares the client's MD5s with the node's copies, for both the HTTP and the gRPC port.
-Invariant: an item that the client may not read never counts as changed, so the client can still
-follow its other items.
+Invariant: an item that the client may not read, or that does not fit, never counts as changed, so
+the client can still follow its other items.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.topic_cache import CacheFullError
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import SpelledKey
-from ssgovern.errors import PermissionDeniedError
+from ssgovern.errors import LimitExceededError, PermissionDeniedError, SsGovernError
 
 
 async def open_readable(
@@ -22,23 +23,24 @@ async def open_readable(
     caller: Caller,
     known: Mapping[SpelledKey, str],
     listen: Callable[[SpelledKey, CachedItem], None],
-) -> dict[SpelledKey, CachedItem]:
+) -> SsGovernError | None:
     """Open the copy of each item that the caller may read, and pass it to `listen`.
 
+    If an item exceeds the node's or the connection's limit, return that error after the others.
     Raises PermissionDeniedError if the caller may read none of the items.
     """
-    found: dict[SpelledKey, CachedItem] = {}
-    denied = None
+    denied: list[PermissionDeniedError] = []
+    excess: SsGovernError | None = None
     for item in known:
         try:
-            found[item] = await items.cached.open(caller, item.key)
+            listen(item, await items.cached.open(caller, item.key))
         except PermissionDeniedError as error:
-            denied = error
-        else:
-            listen(item, found[item])
-    if denied is not None and not found:
-        raise denied
-    return found
+            denied.append(error)
+        except (CacheFullError, LimitExceededError) as error:
+            excess = error
+    if denied and len(denied) == len(known):
+        raise denied[0]
+    return excess
 
 
 async def changed_items(
@@ -54,8 +56,8 @@ async def changed_items(
         try:
             if await items.md5(caller, copy, identity) != known[item]:
                 changed.append(item)
-        except PermissionDeniedError:
+        except (PermissionDeniedError, CacheFullError):
             # Skip a secret item that the client may not read. The client gets this error when it
-            # tries to read the item.
+            # tries to read the item. The same holds for a derived item whose sources do not fit.
             continue
     return changed

@@ -425,6 +425,14 @@ class LimitsConfig(Section):
             description="size of one instance with its metadata",
         ),
     ] = limits.INSTANCE_BYTES_DEFAULT
+    followed_max: Annotated[
+        int,
+        Field(
+            ge=1,
+            le=1_000_000,
+            description="services, and as many items, followed for other registries' clients",
+        ),
+    ] = limits.FOREIGN_FOLLOWED_DEFAULT
 
 
 class LogConfig(Section):

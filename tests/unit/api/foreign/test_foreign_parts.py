@@ -165,12 +165,11 @@ def test_a_password_that_changes_during_a_log_in_gets_no_ticket(tmp_path: Path) 
     with_protocols(tmp_path, "", body, GUARDED)
 
 
-def test_the_copy_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_copy_is_bounded(tmp_path: Path) -> None:
     """At the limit, the least recently read service is dropped, but never one in use."""
-    monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_MAX", 2)
 
     async def body(served: Served) -> None:
-        cache = TopicCache(served.node.cluster_client, ServiceCopy, RealRuntime().wall_ms)
+        cache = TopicCache(served.node.cluster_client, ServiceCopy, RealRuntime().wall_ms, 2)
         a, b, c, d = (ServiceKey("default", "default", name) for name in "abcd")
         for key in (a, b, a, c):
             await cache.read(key)
@@ -179,6 +178,24 @@ def test_the_copy_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
             (await cache.follow(key)).listeners[print] = None
         with pytest.raises(OverloadedError):
             await cache.read(d)
+
+    with_protocols(tmp_path, "", body)
+
+
+def test_the_copy_outgrows_one_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node follows more services than one session may, and sees a change of each."""
+    monkeypatch.setattr(limits, "SUBSCRIPTIONS_PER_SESSION_MAX", 2)
+    monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_PER_CLIENT_MAX", 2)
+
+    async def body(served: Served) -> None:
+        cache = TopicCache(served.node.cluster_client, ServiceCopy, RealRuntime().wall_ms)
+        keys = [ServiceKey("default", "default", name) for name in "abcde"]
+        topics = await asyncio.gather(*(cache.for_port(e.service).follow(e) for e in keys))
+        for key, topic in zip(keys, topics, strict=True):
+            await served.registry.register(key.service, host="127.0.0.2", port=1)
+            while topic.copy_of(key).is_empty:
+                await topic.changed()
+        assert len({each.watches for each in topics}) == 3
 
     with_protocols(tmp_path, "", body)
 

@@ -12,7 +12,6 @@ import pytest
 from foreign import ADMIN, GUARDED, Served, with_protocols
 from processes import free_port
 
-from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.connection_leases import ConnectionLeases, Write
 from ssgovern.api.foreign.context import ProtocolContext
@@ -38,9 +37,10 @@ KEYS = {**GUARDED, "config.keys": "0a" * 32}
 
 
 @asynccontextmanager
-async def protocol(served: Served) -> AsyncIterator[ProtocolContext]:
+async def protocol(served: Served, followed_max: int = 100) -> AsyncIterator[ProtocolContext]:
     """Yield what the node hands to a protocol; no port of that protocol is opened."""
-    config = load_config(None, {}, {"data_dir": "unused", "eureka.port": "1"})
+    flags = {"data_dir": "unused", "eureka.port": "1", "limits.followed_max": str(followed_max)}
+    config = load_config(None, {}, flags)
     async with protocols.serving(served.node, config, RealRuntime()) as contexts:
         yield contexts["eureka"]
 
@@ -218,15 +218,12 @@ def test_a_callers_change_is_signed_audited_and_read_back(tmp_path: Path) -> Non
     with_protocols(tmp_path, "", body, KEYS)
 
 
-def test_single_items_leave_room_for_groups(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_single_items_leave_room_for_groups(tmp_path: Path) -> None:
     """A cache full of observed items refuses another item, but still follows a group."""
-    monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_MAX", 1)
 
     async def body(served: Served) -> None:
         await served.registry.configuration.publish("other", "a")
-        async with protocol(served) as context:
+        async with protocol(served, followed_max=1) as context:
             cache, other = context.item_cache, ORDERS._replace(service="other")
             dropped: list[ServiceKey] = []
             (await cache.follow(other)).on_dropped.append(partial(dropped.append, other))

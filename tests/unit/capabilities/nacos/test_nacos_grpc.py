@@ -348,3 +348,34 @@ def test_the_port_uses_the_nodes_certificate(tmp_path: Path) -> None:
                 await client.ok("HealthCheckRequest")
 
     run_clients(main())
+
+
+def listening_to(**md5s: str) -> list[dict[str, str]]:
+    return [{"dataId": name, "group": "DEFAULT_GROUP", "md5": each} for name, each in md5s.items()]
+
+
+def test_a_full_node_sends_clients_on(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """It logs that once, and a client that stays still sees the changes of its other items."""
+
+    async def body(served: Served) -> None:
+        http, listen = served.http["nacos"], "ConfigBatchListenRequest"
+        async with connected(served.ports["nacos"]) as client:
+            await client.ok(listen, configListenContexts=listening_to(a=""))
+            both = listening_to(b="", a="")
+            for answer in (
+                await client.ask("ConfigQueryRequest", dataId="b"),
+                await client.ask(listen, configListenContexts=both),
+            ):
+                assert (answer["@type"], answer["errorCode"]) == ("ErrorResponse", 301)
+                assert "limits.followed_max" in answer["message"]
+            form = {"Listening-Configs": "b\2DEFAULT_GROUP\2\1a\2DEFAULT_GROUP\2\1"}
+            assert (await http.post("/nacos/v1/cs/configs/listener", data=form)).status_code == 503
+            await served.registry.configuration.publish("a", "1")
+            assert (await client.pushed())["dataId"] == "a"
+            changed = (await client.ok(listen, configListenContexts=both))["changedConfigs"]
+            assert [each["dataId"] for each in changed] == ["a"]
+            polled = await http.post("/nacos/v1/cs/configs/listener", data=form)
+            assert polled.text == "a%02DEFAULT_GROUP%01"
+        assert caplog.text.count("cannot follow") == 1
+
+    with_nacos(tmp_path, body, {"limits.followed_max": "1"})

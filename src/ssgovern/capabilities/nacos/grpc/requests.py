@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.http import json_bytes
+from ssgovern.api.foreign.topic_cache import CacheFullError
 from ssgovern.api.http.problems import STATUSES
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.fields import Fields
@@ -117,6 +118,9 @@ class GrpcRequests:
             principal = None if caller is None else caller.principal
             context.audit.note(principal, address, context.name, payload.type, error=error)
             return self._failure(type_, request_id, _FORBIDDEN, error.message)
+        except CacheFullError as error:
+            # This is the only error after which a Java client leaves a node that is healthy.
+            return self._failure(_ERROR, request_id, _UNREGISTERED, error.message)
         except SsGovernError as error:
             is_absent = isinstance(error, NotFoundError) and payload.type == "ConfigQueryRequest"
             code = _NO_ITEM if is_absent else STATUSES[error.code]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -26,8 +27,10 @@ from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.naming import ServiceSelection
 from ssgovern.capabilities.nacos.shared import NacosParts
-from ssgovern.errors import LimitExceededError
+from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.wire.pb import model_pb2
+
+_logger = logging.getLogger("ssgovern.nacos")
 
 
 @dataclass(slots=True)
@@ -67,6 +70,8 @@ class NacosSubscriptions:
         self._items: dict[NacosSession, dict[SpelledKey, _Listened]] = {}
         self._due: dict[ServiceSelection, None] = {}
         self._has_due = asyncio.Event()
+        self._sent_away: dict[tuple[str, str], float] = {}
+        """When a listen request last failed for lack of room, by client; oldest first."""
 
     def new_push(self, type_: str, fields: Mapping[str, object], more: bytes = b"") -> NacosPush:
         """Encode a request that the node pushes to clients.
@@ -156,6 +161,7 @@ class NacosSubscriptions:
         self, session: NacosSession, caller: Caller, known: Mapping[SpelledKey, str]
     ) -> list[SpelledKey]:
         """Listen to items; return those whose MD5 differs from the client's MD5 in `known`."""
+        opened: dict[SpelledKey, CachedItem] = {}
 
         def add(item: SpelledKey, copy: CachedItem) -> None:
             if session.is_open:
@@ -165,9 +171,26 @@ class NacosSubscriptions:
                     del earlier.copy.topic.observers[earlier.listener]
                 mine[item] = _Listened(caller, copy, partial(self._notify, session, item))
                 copy.topic.observers[mine[item].listener] = None
+                opened[item] = copy
 
-        opened = await open_readable(self._stored, caller, known, add)
+        if (excess := await open_readable(self._stored, caller, known, add)) is not None:
+            self._maybe_send_away(session, caller, excess)
         return await changed_items(self._stored, caller, session.identity, known, opened)
+
+    def _maybe_send_away(
+        self, session: NacosSession, caller: Caller, excess: SsGovernError
+    ) -> None:
+        """Raise `excess`, unless the client has just got it and found no node with more room."""
+        sent, now_s = self._sent_away, self._loop.time()
+        client = caller.address, repr(session.identity)
+        if client in sent and now_s < sent[client] + limits.NACOS_SEND_AWAY_MS / 1000.0:
+            return
+        sent.pop(client, None)
+        sent[client] = now_s
+        if len(sent) > limits.NACOS_SENT_AWAY_MAX:
+            del sent[next(iter(sent))]
+        _logger.warning("the Nacos client %s misses items: %s", caller.address, excess.message)
+        raise excess
 
     def stop_listening(self, session: NacosSession, items: Iterable[SpelledKey]) -> None:
         """Stop listening to items."""

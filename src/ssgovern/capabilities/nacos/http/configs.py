@@ -141,8 +141,11 @@ async def listen(call: NacosCall) -> Response:
             parts.context.access.check(caller.principal, READ, *item.key)
 
     try:
-        await open_readable(parts.items, caller, known, add)
+        excess = await open_readable(parts.items, caller, known, add)
         changed = await compare(opened)
+        if excess is not None and not changed:
+            # The client polls again, at its next node. Each poll reports the other items' changes.
+            raise excess
         if not changed and wait_ms > 0:
             async with call.request.waiting(wait_ms, check):
                 with suppress(TimeoutError):
