@@ -6,7 +6,7 @@ ports are open only while the node serves, so that at other times clients move o
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -23,12 +23,15 @@ from ssgovern.api.foreign.topic_cache import (
 )
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
+from ssgovern.model import ServiceKey
+from ssgovern.model.topics import split_group
 from ssgovern.node.access.ticket_keys import TicketKeys
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.http import NodeBackend, connections_max
 from ssgovern.node.node import Node
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.pb import applied_pb2
 
 _FORMAT_OF_KEYS = 4
 """The first format of a cluster in which every node verifies tickets with a key."""
@@ -60,7 +63,17 @@ async def serving(
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
         node.push.applied.unconfirmed_ports = services.ports_of
+        node.push.applied.foreign_followers = partial(_followers, contexts.values())
         yield contexts
+
+
+def _followers(
+    contexts: Iterable[ProtocolContext], topic: ServiceKey
+) -> Iterator[applied_pb2.ServiceSubscriber]:
+    capability, group = split_group(topic.group)
+    for each in contexts:
+        if capability == ItemCopy.capability and each.item_followers is not None:
+            yield from each.item_followers(topic._replace(group=group))
 
 
 def _ticket_keys(node: Node, runtime: Runtime) -> TicketKeys:

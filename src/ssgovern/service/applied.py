@@ -153,6 +153,9 @@ class AppliedPositions:
         """Called with the delay, in seconds, from a commit until a subscriber has applied it."""
         self.unconfirmed_ports: Callable[[ServiceKey], Iterable[str]] = lambda _key: ()
         """Names the ports through which clients that confirm nothing may have read a service."""
+        self.foreign_followers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]]
+        self.foreign_followers = lambda _key: ()
+        """Lists the clients that follow a topic through other ports. Waits do not count them."""
 
     def __repr__(self) -> str:
         return (
@@ -492,11 +495,12 @@ class AppliedPositions:
         """Return a page of a service's subscribers, ordered by session id."""
         behind = (each for each in self._audience(key) if each.who.session_id > after)
         found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
-        response = applied_pb2.SubscribersResponse()
-        for subscriber in found[:size]:
-            response.subscribers.append(self._row(subscriber, key, now_s))
-        if len(found) > size:
-            response.next_after = found[size - 1].who.session_id
+        rows = [self._row(each, key, now_s) for each in found]
+        rows += (each for each in self.foreign_followers(key) if each.session_id > after)
+        rows.sort(key=lambda each: each.session_id)
+        response = applied_pb2.SubscribersResponse(subscribers=rows[:size])
+        if len(rows) > size:
+            response.next_after = rows[size - 1].session_id
         response.epoch, response.revision = self._latest(key)
         return response
 

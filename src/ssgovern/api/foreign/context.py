@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -25,6 +25,7 @@ from ssgovern.service.audit import Audit
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import listen
 from ssgovern.transport.tls import TlsListener
+from ssgovern.wire.pb import applied_pb2
 
 
 class PortTls(NamedTuple):
@@ -59,6 +60,8 @@ class ProtocolContext:
     responses: Counter[str] = field(default_factory=Counter)
     """The number of responses with each outcome, for the metrics. Keep the set of outcomes small.
     """
+    item_followers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]] | None = None
+    """A protocol that knows which version of an item its clients have sets this to list them."""
 
     @property
     def catalogue(self) -> ServiceCache:

@@ -21,6 +21,7 @@ from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.followers import NacosFollowers
 from ssgovern.capabilities.nacos.names import NacosNames, SpelledKey
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
@@ -113,6 +114,7 @@ class NacosItems:
         self._names = names
         self._warned: set[str] = set()
         self.cached = CachedItems(context)
+        self.followers = NacosFollowers(context.item_cache.clock)
 
     def _for(self, caller: Caller) -> ItemsFor:
         return ItemsFor.client(self._context, caller)

@@ -49,6 +49,10 @@ A client repeats a failed request at once, and sees no change of any item until 
 """
 NACOS_SENT_AWAY_MAX = 10_000
 """How many such clients a node remembers."""
+NACOS_POLL_PAUSE_MS = 10_000
+"""How long a client counts as an item's follower after its long poll has ended."""
+NACOS_PAUSING_MAX = 100_000
+"""How many such pairs of client and item a node remembers."""
 NACOS_RENDERINGS_MAX = 8
 """How many different encodings of one service's instance list a node caches."""
 NACOS_PAGE_MAX = 500

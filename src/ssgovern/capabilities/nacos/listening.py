@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.topic_cache import CacheFullError
 from ssgovern.capabilities.configuration.cached_items import CachedItem
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+from ssgovern.capabilities.nacos.followers import ListeningClient
 from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import LimitExceededError, PermissionDeniedError, SsGovernError
@@ -46,16 +46,19 @@ async def open_readable(
 async def changed_items(
     items: NacosItems,
     caller: Caller,
-    identity: AudienceIdentity,
+    client: ListeningClient,
     known: Mapping[SpelledKey, str],
     opened: Mapping[SpelledKey, CachedItem],
 ) -> list[SpelledKey]:
     """Return the opened items whose MD5 differs from the one that the client knows."""
     changed = []
     for item, copy in opened.items():
+        version = await items.cached.stored(copy, client.identity)
         try:
-            if await items.md5(caller, copy, identity) != known[item]:
+            if await items.md5(caller, copy, client.identity) != known[item]:
                 changed.append(item)
+            else:
+                items.followers.on_received(client, item.key, version)
         except (PermissionDeniedError, CacheFullError):
             # Skip a secret item that the client may not read. The client gets this error when it
             # tries to read the item. The same holds for a derived item whose sources do not fit.

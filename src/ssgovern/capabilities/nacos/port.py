@@ -22,6 +22,7 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     names = NacosNames(settings.namespace)
     naming = Naming(context, probes_persistent=settings.probe_persistent)
     parts = NacosParts(context, names, naming, NacosItems(context, names))
+    context.item_followers = parts.items.followers.rows
     async with (
         context.serving_http(settings.host, settings.port, dialect_of(parts)),
         GrpcPort(parts).serving(settings.host, settings.port + GRPC_PORT_OFFSET),

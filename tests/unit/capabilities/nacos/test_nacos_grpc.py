@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from nacos_clients import (
 )
 from nodes import serving
 
+from ssgovern import limits
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.grpc import holdings
@@ -379,3 +381,40 @@ def test_a_full_node_sends_clients_on(tmp_path: Path, caplog: pytest.LogCaptureF
         assert caplog.text.count("cannot follow") == 1
 
     with_nacos(tmp_path, body, {"limits.followed_max": "1"})
+
+
+def test_listeners_are_followers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each is listed with the version that it has, and is behind until it has the new one."""
+    monkeypatch.setattr(limits, "SUBSCRIBERS_PAGE_MAX", 1)
+    monkeypatch.setattr(nacos_limits, "NACOS_POLL_PAUSE_MS", 600_000)
+
+    async def body(served: Served) -> None:
+        centre = served.registry.configuration
+
+        async def followers() -> dict[str, tuple[int, bool]]:
+            found = (await centre.followers("a")).subscribers
+            return {e.client_name: (e.version, e.behind_s > 0) for e in found if e.version}
+
+        async def poll(content: str) -> None:
+            form = {"Listening-Configs": f"a\2DEFAULT_GROUP\2{md5(content)}\1"}
+            await served.http["nacos"].post("/nacos/v1/cs/configs/listener", data=form)
+
+        await centre.publish("a", "one")
+        async with connected(served.ports["nacos"], labels={"AppName": "shop"}) as client:
+            listened = listening_to(a=md5("one"))
+            await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
+            await poll("one")
+            assert await followers() == {"shop (Nacos)": (1, False), "Nacos client": (1, False)}
+            await centre.publish("a", "two")
+            await client.pushed()
+            await poll("one")
+            assert await followers() == {"shop (Nacos)": (1, True), "Nacos client": (1, True)}
+            await client.ok("ConfigQueryRequest", dataId="a")
+            await poll("two")
+            assert await followers() == {"shop (Nacos)": (2, False), "Nacos client": (2, False)}
+        while "shop (Nacos)" in await followers():
+            await asyncio.sleep(0.02)
+        monkeypatch.setattr(nacos_limits, "NACOS_PAUSING_MAX", 0)
+        assert await followers() == {}
+
+    with_nacos(tmp_path, body)

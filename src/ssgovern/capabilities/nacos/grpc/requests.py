@@ -206,7 +206,8 @@ class GrpcRequests:
     async def _read(self, request: _GrpcRequest) -> bytes:
         session, caller, body = request
         key = self._item(body).key
-        version, content = await self._parts.items.used(caller, key, session.identity)
+        version, content = await self._parts.items.used(caller, key, session.client.identity)
+        self._parts.items.followers.on_received(session.client, key, version)
         return _members(
             {
                 "content": content.decode(errors="replace"),

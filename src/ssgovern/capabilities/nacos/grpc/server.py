@@ -18,6 +18,7 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.capabilities.nacos import limits as nacos_limits
+from ssgovern.capabilities.nacos.followers import listening_client
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server
 from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload
@@ -211,9 +212,11 @@ class GrpcConnection(TcpConnection):
             raise RemoteProtocolError("the setup request is too long")
         # Java clients add the prefix `app_` to the labels that the application sets.
         labels = {name.removeprefix("app_"): each for name, each in body.pairs("labels").items()}
-        identity = identity_of(self.address, payload.client_ip, labels.get("AppName", ""), labels)
+        app = labels.get("AppName", "")
+        identity = identity_of(self.address, payload.client_ip, app, labels)
+        client = listening_client(self._id, self.address, app, identity)
         version = body.text("clientVersion")
-        self.session = NacosSession(self._id, version, identity, self._push, self.close)
+        self.session = NacosSession(self._id, version, client, self._push, self.close)
         self._received_s = self._grpc.loop.time()
         # Clients that send an ability table wait for this acknowledgement. Other clients cannot
         # parse it.

@@ -11,8 +11,8 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.nacos import limits
+from ssgovern.capabilities.nacos.followers import ListeningClient
 
 
 class NacosPush(NamedTuple):
@@ -37,14 +37,14 @@ class NacosSession:
         self,
         id_: str,
         client_version: str,
-        identity: AudienceIdentity,
+        client: ListeningClient,
         send: Callable[[bytes], None],
         close: Callable[[], None],
     ) -> None:
         self.id = id_
         """Unique in the cluster."""
         self.is_python = "python" in client_version.lower()
-        self.identity = identity
+        self.client = client
         self.is_open = True
         self.send = send
         self.close = close

@@ -167,22 +167,23 @@ class NacosSubscriptions:
             if session.is_open:
                 mine = self._items.setdefault(session, {})
                 _check_room(mine, item)
+                self._stored.followers.add(session.client, copy)
                 if (earlier := mine.get(item)) is not None:
-                    del earlier.copy.topic.observers[earlier.listener]
+                    self._release(session, earlier)
                 mine[item] = _Listened(caller, copy, partial(self._notify, session, item))
                 copy.topic.observers[mine[item].listener] = None
                 opened[item] = copy
 
         if (excess := await open_readable(self._stored, caller, known, add)) is not None:
             self._maybe_send_away(session, caller, excess)
-        return await changed_items(self._stored, caller, session.identity, known, opened)
+        return await changed_items(self._stored, caller, session.client, known, opened)
 
     def _maybe_send_away(
         self, session: NacosSession, caller: Caller, excess: SsGovernError
     ) -> None:
         """Raise `excess`, unless the client has just got it and found no node with more room."""
         sent, now_s = self._sent_away, self._loop.time()
-        client = caller.address, repr(session.identity)
+        client = caller.address, repr(session.client.identity)
         if client in sent and now_s < sent[client] + limits.NACOS_SEND_AWAY_MS / 1000.0:
             return
         sent.pop(client, None)
@@ -197,8 +198,12 @@ class NacosSubscriptions:
         mine = self._items.get(session, {})
         for item in items:
             if (listened := mine.pop(item, None)) is not None:
-                del listened.copy.topic.observers[listened.listener]
+                self._release(session, listened)
                 session.forget(item)
+
+    def _release(self, session: NacosSession, listened: _Listened) -> None:
+        del listened.copy.topic.observers[listened.listener]
+        self._stored.followers.remove(session.client, listened.copy.key)
 
     def _notify(self, session: NacosSession, item: SpelledKey) -> None:
         # Do not compare MD5s here. The client reacts to the push with a new listen request, and the

@@ -13,6 +13,7 @@ from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.followers import listening_client
 from ssgovern.capabilities.nacos.http import browsing
 from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded
 from ssgovern.capabilities.nacos.items import (
@@ -128,13 +129,16 @@ async def listen(call: NacosCall) -> Response:
     if headers.flag("long-pulling-timeout-no-hangup", default=False):
         wait_ms = 0
     until_s = asyncio.get_running_loop().time() + wait_ms / 1000.0
-    compare = partial(changed_items, parts.items, caller, identity_of(caller.address), known)
+    app = headers.text("client-appname")
+    client = listening_client("", caller.address, app, identity_of(caller.address))
+    compare = partial(changed_items, parts.items, caller, client, known)
     woken = asyncio.Event()
     opened: dict[SpelledKey, CachedItem] = {}
 
     def add(item: SpelledKey, copy: CachedItem) -> None:
         opened[item] = copy
         copy.topic.observers[woken.set] = None
+        parts.items.followers.add(client, copy)
 
     def check() -> None:
         for item in opened:
@@ -157,6 +161,7 @@ async def listen(call: NacosCall) -> Response:
     finally:
         for copy in opened.values():
             copy.topic.observers.pop(woken.set, None)
+            parts.items.followers.remove_later(client, copy.key)
     lines = (
         _WORD.join(filter(None, (each.key.service, each.group, each.namespace))) + _LINE
         for each in changed

@@ -1,0 +1,128 @@
+"""Tracks which version of an item each listening Nacos client has, for `config followers`.
+
+Invariant: a client counts as having a version only after it has read that version, or has sent its
+MD5. All state is local and in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ssgovern.api.foreign.topic_cache import ChangeClock
+from ssgovern.capabilities.configuration.cached_items import CachedItem
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.nacos import limits
+from ssgovern.model import ORIGIN, LogPosition, ServiceKey
+from ssgovern.model.session import SESSION_ID_BYTES
+from ssgovern.wire.pb import applied_pb2
+
+_APP_CHARS_MAX = 100
+_BEHIND_MS_MAX = (1 << 32) - 1
+
+
+class ListeningClient(NamedTuple):
+    """A client, as the list of followers shows it and as trials select it."""
+
+    id: bytes
+    name: str
+    address: str
+    identity: AudienceIdentity
+
+
+def listening_client(
+    connection_id: str, address: str, app: str, identity: AudienceIdentity
+) -> ListeningClient:
+    """Name a client. Long polls have no `connection_id`, so their address and app identify them."""
+    app = "".join(filter(str.isprintable, app[:_APP_CHARS_MAX]))
+    digest = hashlib.sha256(f"{connection_id} {address} {app}".encode()).digest()
+    name = f"{app} (Nacos)" if app not in ("", "unknown") else "Nacos client"
+    return ListeningClient(digest[:SESSION_ID_BYTES], name, address, identity)
+
+
+@dataclass(slots=True)
+class _Follower:
+    client: ListeningClient
+    item: CachedItem
+    listens: int = 0
+    """The client's listeners of this item, including those of polls that have just ended."""
+    version: int = 0
+    position: LogPosition = ORIGIN
+    current_at: int = 0
+    """The topic's `changed_at` when the client was last found to be up to date."""
+
+
+class NacosFollowers:
+    """The Nacos clients that listen to items on one node."""
+
+    def __init__(self, clock: ChangeClock) -> None:
+        self._clock = clock
+        self._by_item: dict[ServiceKey, dict[bytes, _Follower]] = {}
+        self._leaving: deque[tuple[float, ListeningClient, ServiceKey]] = deque()
+
+    def add(self, client: ListeningClient, item: CachedItem) -> None:
+        """Count a listener."""
+        followers = self._by_item.setdefault(item.key, {})
+        follower = followers.setdefault(client.id, _Follower(client, item))
+        follower.item = item
+        follower.listens += 1
+
+    def remove(self, client: ListeningClient, key: ServiceKey) -> None:
+        """Undo one `add`."""
+        followers = self._by_item[key]
+        followers[client.id].listens -= 1
+        if not followers[client.id].listens:
+            del followers[client.id]
+        if not followers:
+            del self._by_item[key]
+
+    def remove_later(self, client: ListeningClient, key: ServiceKey) -> None:
+        """Undo one `add` after a pause, so that a client stays listed between two polls."""
+        until_s = asyncio.get_running_loop().time() + limits.NACOS_POLL_PAUSE_MS / 1000.0
+        self._leaving.append((until_s, client, key))
+        self._expire()
+
+    def on_received(
+        self, client: ListeningClient, key: ServiceKey, version: ConfigVersion | None
+    ) -> None:
+        """Record that a client has a version, or knows that there is none, if it listens."""
+        if (follower := self._by_item.get(key, {}).get(client.id)) is None:
+            return
+        item = follower.item
+        follower.version = _number(version)
+        if follower.version == _number(item.version_for(client.identity)):
+            follower.position = item.topic.copy_of(key).position
+            follower.current_at = item.topic.changed_at
+
+    def rows(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
+        """Yield the followers of an item."""
+        self._expire()
+        for each in self._by_item.get(key, {}).values():
+            changed_at, behind_ms = each.item.topic.changed_at, 0
+            if each.current_at != changed_at:
+                behind_ms = min(max(1, self._clock.now() - changed_at), _BEHIND_MS_MAX)
+            yield applied_pb2.ServiceSubscriber(
+                session_id=each.client.id,
+                client_name=each.client.name,
+                address=each.client.address,
+                says=True,
+                epoch=each.position.epoch,
+                revision=each.position.revision,
+                behind_ms=behind_ms,
+                version=each.version,
+            )
+
+    def _expire(self) -> None:
+        leaving, now_s = self._leaving, asyncio.get_running_loop().time()
+        while leaving and (leaving[0][0] <= now_s or len(leaving) > limits.NACOS_PAUSING_MAX):
+            _, client, key = leaving.popleft()
+            self.remove(client, key)
+
+
+def _number(version: ConfigVersion | None) -> int:
+    return 0 if version is None else version.version
