@@ -6,8 +6,8 @@ to read that name first.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from collections.abc import Callable, Mapping
+from typing import NamedTuple, Protocol, runtime_checkable
 
 from ssgovern.model import ServiceKey
 
@@ -37,4 +37,31 @@ class DerivedItems(Protocol):
         """Return the item, or None if the capability derives no item of this name. Does no I/O.
 
         `on_change` is called when the content differs from the one that was last read.
+        """
+
+
+class DerivedListing(Protocol):
+    """The derived items of one group, which are being watched for changes."""
+
+    @property
+    def digests(self) -> Mapping[str, int]:
+        """For each item that has content, a number that changes with the content."""
+
+    async def read(self) -> object:
+        """Bring `digests` up to date. Raises `SsGovernError`s."""
+
+    def close(self) -> None:
+        """Stop following the group."""
+
+
+@runtime_checkable
+class ListedItems(Protocol):
+    """`DerivedItems` that can also be listed, for clients that follow a whole group."""
+
+    def open_listing(
+        self, namespace: str, group: str, on_change: Callable[[], None]
+    ) -> DerivedListing | None:
+        """Return a group's listing, or None if it has none. Does no I/O.
+
+        After the first read, `on_change` is called whenever `digests` has changed.
         """

@@ -12,10 +12,11 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from collections.abc import Callable
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.derived import DerivedItem, DerivedItems
+from ssgovern.api.foreign.derived import DerivedItem, DerivedItems, DerivedListing, ListedItems
 from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
@@ -78,6 +79,14 @@ class CachedItems:
             item = self._items[key] = CachedItem(key, topic, next(filter(None, offers), None))
             topic.on_dropped.append(lambda: self._drop(key))
         return item
+
+    def open_listing(
+        self, namespace: str, group: str, on_change: Callable[[], None]
+    ) -> DerivedListing | None:
+        """Follow a group's derived items, as `ListedItems` does. This checks no rights."""
+        listed = (each for each in self._derived if isinstance(each, ListedItems))
+        offers = (each.open_listing(namespace, group, on_change) for each in listed)
+        return next(filter(None, offers), None)
 
     async def stored(self, item: CachedItem, identity: AudienceIdentity) -> ConfigVersion | None:
         """Like `CachedItem.version_for`, once the item has loaded and has this node's writes."""

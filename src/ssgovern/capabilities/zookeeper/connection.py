@@ -236,7 +236,8 @@ class ZooKeeperConnection(TcpConnection):
             earlier.close()
         server.by_session[session.id] = self
         server.leases.add(session)
-        self._session, self._requests = session, TreeRequests(server.tree, session, self._watcher)
+        self._session = session
+        self._requests = TreeRequests(server.tree, session, self._watcher, self._leave)
         self._send(wire.accepted(timeout_ms, session.id, password))
 
     async def _serve(

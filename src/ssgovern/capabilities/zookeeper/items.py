@@ -1,16 +1,19 @@
 """Shows configuration items as nodes: one item for each node, named by its path.
 
 Invariants: a read and the watch that it sets see the same state; a write is decided at the item's
-primary. Only in Spring's configuration does a node exist because items lie below it: elsewhere
-that would make every node follow all of Dubbo's metadata.
+primary. A node exists because items lie below it only in Spring's configuration, and in groups that
+the connection follows as a tree: otherwise every node would follow all of Dubbo's metadata.
 """
 
 from __future__ import annotations
 
+import asyncio
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
+from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.topic_cache import CachedTopic
@@ -19,7 +22,8 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFo
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.zookeeper.folders import Children, with_children
-from ssgovern.capabilities.zookeeper.paths import CONFIG_GROUP, is_name
+from ssgovern.capabilities.zookeeper.groups import ItemGroup, events_between, identity_of
+from ssgovern.capabilities.zookeeper.paths import CONFIG_GROUP
 from ssgovern.capabilities.zookeeper.watches import Watcher, WatchKind
 from ssgovern.capabilities.zookeeper.wire import (
     ANY_VERSION,
@@ -28,13 +32,16 @@ from ssgovern.capabilities.zookeeper.wire import (
     WatchEvent,
     Znode,
 )
-from ssgovern.errors import NotFoundError, RevisionConflictError, UnauthenticatedError
+from ssgovern.errors import (
+    NotFoundError,
+    RevisionConflictError,
+    UnauthenticatedError,
+    UnavailableError,
+)
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _Topic = CachedTopic[pb.ConfigVersion]
-_Tree = dict[str, dict[str, list[str]]]
-"""For each folder and each of its children, the items at or below that child."""
 
 
 class _Sources(NamedTuple):
@@ -43,11 +50,19 @@ class _Sources(NamedTuple):
     caller: Caller
     key: ServiceKey
     item: CachedItem | None
-    group: _Topic | None
+    group: ItemGroup | None
 
     @property
     def identity(self) -> AudienceIdentity:
-        return AudienceIdentity(self.caller.address, (self.caller.address,), "", {})
+        return identity_of(self.caller)
+
+    @property
+    def topics(self) -> list[_Topic]:
+        return [each.topic for each in (self.item, self.group) if each is not None]
+
+    @property
+    def children(self) -> set[str]:
+        return set() if self.group is None else self.group.children(self.caller, self.key)
 
     @property
     def stored(self) -> int:
@@ -57,7 +72,7 @@ class _Sources(NamedTuple):
 
     def observe(self, observer: Callable[[], None]) -> Callable[[], None]:
         """Call `observer` on each change, until the returned function is called."""
-        topics = [each for each in (self.item and self.item.topic, self.group) if each]
+        topics = self.topics
         for topic in topics:
             topic.observers[observer] = None
 
@@ -74,15 +89,17 @@ class ItemNodes:
     def __init__(self, context: ProtocolContext) -> None:
         self._context = context
         self._cached = CachedItems(context)
-        self._trees: dict[_Topic, tuple[int, _Tree]] = {}
+        self._groups: dict[_Topic, ItemGroup] = {}
 
     # --- reading ---------------------------------------------------------------------------
 
     async def read(
-        self, caller: Caller, key: ServiceKey, *, lists: bool
+        self, caller: Caller, key: ServiceKey, *, as_tree: bool
     ) -> tuple[Children | None, Callable[[Watcher, WatchKind, str], None]]:
         """Return a node, and a function that watches it if called before the next `await`."""
-        sources = await self._open(caller, key, lists=lists)
+        sources = await self._open(caller, key, as_tree=as_tree)
+        if as_tree:
+            await _until_agreed(sources)
         changes: list[None] = [None]
         version = None
         while changes and sources.item is not None:
@@ -92,74 +109,111 @@ class ItemNodes:
                 version = await self._cached.read(caller, key, sources.identity)
             finally:
                 release()
-        names = self._children(sources)
+        names = sources.children
         found = None
         if version is not None or names or not key.service:
-            found = with_children(names, None if version is None else _node_of(version))
+            node = None if version is None else self._node_of(version, sources.item)
+            found = with_children(names, node)
 
         def watch(watcher: Watcher, kind: WatchKind, path: str) -> None:
             if watcher.add(kind, path):
-                observer = self._observer(sources, watcher, kind, path, exists=found is not None)
-                watcher.on_removal(kind, path, sources.observe(observer))
+                observed = sources
+                if kind is WatchKind.DATA and sources.item and sources.item.derived:
+                    # Any notification fires the watch of a derived item, so leave the group's out.
+                    observed = sources._replace(group=None)
+                observer = self._observer(observed, watcher, kind, path, exists=found is not None)
+                watcher.on_removal(kind, path, observed.observe(observer))
 
         return found, watch
 
-    async def _open(self, caller: Caller, key: ServiceKey, *, lists: bool) -> _Sources:
+    async def lasting_observer(
+        self,
+        caller: Caller,
+        key: ServiceKey,
+        fire: Callable[[WatchEvent, str], None],
+        on_failed: Callable[[], None],
+        *,
+        recursive: bool,
+    ) -> Callable[[], Callable[[], None]]:
+        """Return a function that starts a lasting watch, if called before the next `await`.
+
+        That function returns another, which ends the watch. `fire` gets the name of an item.
+        """
+        group = (await self._open(caller, key, as_tree=True)).group
+        assert group is not None, "a tree has its group"
+        sources = _Sources(caller, key, None, group)
+        states = group.states(caller, key, recursive=recursive)
+
+        def observe() -> None:
+            nonlocal states
+            try:
+                before, states = states, group.states(caller, key, recursive=recursive)
+            except UnauthenticatedError:
+                on_failed()
+                return
+            events = events_between(before, states)
+            if not recursive:
+                own = [each for each in events if each[1] == key.service]
+                has_other_children = (before.keys() ^ states.keys()) - {key.service}
+                events = [(WatchEvent.CHILDREN, key.service), *own] if has_other_children else own
+            for event in events:
+                fire(*event)
+            if group.topic.watch.error is not None:
+                on_failed()
+
+        return lambda: sources.observe(observe)
+
+    async def _open(self, caller: Caller, key: ServiceKey, *, as_tree: bool) -> _Sources:
         context, item, group = self._context, None, None
-        if lists or key.group == CONFIG_GROUP:
+        if as_tree or key.group == CONFIG_GROUP:
             context.access.reach(caller.principal, READ, namespace=key.namespace)
-            group = await context.item_cache.group(key.namespace, key.group)
+            group = await self._group(key)
+            if group.listing is not None:
+                await group.listing.read()
         # The right to the items in a folder is enough to see the folder.
         below = key._replace(service=f"{key.service}/")
         allows = context.access.allows
         is_only_folder = group is not None and (
             not allows(caller.principal, READ, key)
-            and (
-                allows(caller.principal, READ, below)
-                or self._children(_Sources(caller, key, None, group))
-            )
+            and (allows(caller.principal, READ, below) or group.children(caller, key))
         )
         if key.service and not is_only_folder:
             item = await self._cached.open(caller, key)
             await context.item_cache.ready(item.topic)
         return _Sources(caller, key, item, group)
 
-    def _children(self, sources: _Sources) -> list[str]:
-        if sources.group is None:
-            return []
-        access, key, principal = self._context.access, sources.key, sources.caller.principal
-        return [
-            name
-            for name, items in self._tree(sources.group).get(key.service, {}).items()
-            if any(access.allows(principal, READ, key._replace(service=each)) for each in items)
-        ]
+    def _node_of(self, version: ConfigVersion, item: CachedItem | None) -> Znode:
+        content, revision = version.content or b"", version.revision
+        # A derived item has no version, and CuratorCache reports only a changed one.
+        number = version.version - 1 if version.version else zlib.crc32(content) >> 1
+        if item is not None and item.derived is not None:
+            # It has no revision either, and Curator's TreeCache ignores a change unless that rises.
+            # The time of the first read stands in, also for a stored item that hides it.
+            seen, revision = item.rendered.get(Znode, (None, 0))
+            if seen != number:
+                revision = self._context.item_cache.clock.tick()
+                item.rendered[Znode] = number, revision
+        return Znode(content, number, revision, version.published_at_ms)
 
-    def _tree(self, group: _Topic) -> _Tree:
-        if group not in self._trees:
-            group.on_dropped.append(lambda: self._forget(group))
-        elif self._trees[group][0] == group.changed_at:
-            return self._trees[group][1]
-        tree: _Tree = {}
-        for copy in group.copies():
-            parts, present = copy.key.service.split("/"), copy.find("")
-            if present is not None and not present.deleted and all(map(is_name, parts)):
-                for depth, name in enumerate(parts):
-                    folder = tree.setdefault("/".join(parts[:depth]), {})
-                    folder.setdefault(name, []).append(copy.key.service)
-        self._trees[group] = group.changed_at, tree
-        return tree
+    async def _group(self, key: ServiceKey) -> ItemGroup:
+        topic = await self._context.item_cache.group(key.namespace, key.group)
+        if topic not in self._groups:
+            listing = self._cached.open_listing(key.namespace, key.group, topic.notify)
+            self._groups[topic] = ItemGroup(self._context.access, topic, listing)
+            topic.on_dropped.append(lambda: self._forget(topic))
+        return self._groups[topic]
 
-    def _forget(self, group: _Topic) -> None:
-        del self._trees[group]
+    def _forget(self, topic: _Topic) -> None:
+        if (listing := self._groups.pop(topic).listing) is not None:
+            listing.close()
 
     def _observer(
         self, sources: _Sources, watcher: Watcher, kind: WatchKind, path: str, *, exists: bool
     ) -> Callable[[], None]:
-        item, group = sources.item, sources.group
-        stored, names = sources.stored, set(self._children(sources))
+        item, topics = sources.item, sources.topics
+        stored, names = sources.stored, sources.children
         # The content of a derived item is not known without waiting, so any change counts.
         is_derived = item is not None and item.derived is not None
-        topics = [each for each in (item and item.topic, group) if each]
         lists = kind is WatchKind.CHILDREN
         changed = WatchEvent.CHANGED if exists else WatchEvent.CREATED
 
@@ -167,7 +221,7 @@ class ItemNodes:
             if not watcher.has(kind, path):
                 return
             try:
-                now = set(self._children(sources))
+                now = sources.children
             except UnauthenticatedError:
                 now = names
             if any(each.watch.error for each in topics):
@@ -203,8 +257,7 @@ class ItemNodes:
     async def delete(self, caller: Caller, key: ServiceKey, expected: int) -> None:
         """Delete an item that has no children."""
         self._context.access.check(caller.principal, PUBLISH, *key)
-        group = await self._context.item_cache.group(key.namespace, key.group)
-        if key.service in self._tree(group):
+        if key.service in (await self._group(key)).folders():
             raise RequestRefusedError(Code.NOT_EMPTY)
         before = await self._present(caller, key, expected)
         condition = None if expected == ANY_VERSION else before.version
@@ -250,10 +303,23 @@ class ItemNodes:
         return Znode(version.content, made.version - 1, made.revision, made.published_at_ms)
 
 
-def _node_of(version: ConfigVersion) -> Znode:
-    content = version.content or b""
-    if version.version:
-        return Znode(content, version.version - 1, version.revision, version.published_at_ms)
-    # A derived item has no numbers, and clients detect changes by them.
-    digest = zlib.crc32(content) >> 1
-    return Znode(content, digest, digest, version.published_at_ms)
+async def _until_agreed(sources: _Sources) -> None:
+    """Wait a little until the copies of an item and of its group have the same version.
+
+    A lasting watch fires from the group's copy, and the client then reads the item only once.
+    """
+    group, caller, key = sources.group, sources.caller, sources.key
+    if group is None or sources.item is None or sources.stored == group.stored(caller, key):
+        return
+    changed = asyncio.Event()
+    release = sources.observe(changed.set)
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.FOREIGN_OWN_WRITE_MS / 1000.0):
+                while sources.stored != group.stored(caller, key):
+                    await changed.wait()
+                    changed.clear()
+    finally:
+        release()
+    if sources.stored < group.stored(caller, key):
+        raise UnavailableError(f"this node's copy of {key} is behind")

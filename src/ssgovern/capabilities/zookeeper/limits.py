@@ -18,4 +18,6 @@ EPHEMERALS_PER_SESSION_MAX = 1_200
 """Their digests must fit into the session's record, which is an instance."""
 WATCHES_PER_CONNECTION_MAX = 100_000
 WATCHED_CHARS_PER_CONNECTION_MAX = 16 << 20
+REFUSED_WATCH_PAUSE_MS = 200
+"""How long a rejected `addWatch` waits for its response, because Curator repeats it at once."""
 REFUSALS_REMEMBERED_MAX = 4_096

@@ -7,6 +7,7 @@ response. A client installs a watch when the response arrives, and would miss an
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.capabilities.zookeeper import limits as zookeeper_limits
 from ssgovern.capabilities.zookeeper import wire
 from ssgovern.capabilities.zookeeper.documents import read_node
 from ssgovern.capabilities.zookeeper.folders import Children, InstanceFolders, with_children
@@ -30,12 +32,18 @@ from ssgovern.capabilities.zookeeper.wire import (
     WatchEvent,
     Znode,
 )
-from ssgovern.errors import PermissionDeniedError
+from ssgovern.errors import LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
 
 _PERSISTENT, _EPHEMERAL, _CONTAINER = 0, 1, 4
-_RECURSIVE_MODE = 1
-_WATCHER_TYPES = {1: [WatchKind.CHILDREN], 2: [WatchKind.DATA], 5: [WatchKind.RECURSIVE]}
+_LASTING_KINDS = {0: WatchKind.PERSISTENT, 1: WatchKind.RECURSIVE}
+"""The modes of `addWatch`."""
+_WATCHER_TYPES = {
+    1: [WatchKind.CHILDREN],
+    2: [WatchKind.DATA],
+    4: [WatchKind.PERSISTENT],
+    5: [WatchKind.RECURSIVE],
+}
 _ANY_WATCHER = 3
 _SERVED = frozenset(Op)
 
@@ -60,10 +68,15 @@ def _unsupported(what: str) -> RequestRefusedError:
 class TreeRequests:
     """The requests of one connection, which must run one at a time."""
 
-    def __init__(self, tree: Tree, session: ClientSession, watcher: Watcher) -> None:
+    def __init__(
+        self, tree: Tree, session: ClientSession, watcher: Watcher, leave: Callable[[str], None]
+    ) -> None:
         self._context, self._layout, self._folders, self._items = tree
         self._session = session
         self._watcher = watcher
+        self._leave = leave
+        self._tree_groups: set[str] = set()
+        """The groups of items that the client has listed, or on which it has a lasting watch."""
         self.path = ""
         """The path of the last request, for the log."""
 
@@ -87,7 +100,11 @@ class TreeRequests:
             case Op.DELETE:
                 await self._delete(caller, path, reader.int32())
             case Op.ADD_WATCH:
-                await self._add_watch(caller, path, reader.int32())
+                try:
+                    await self._add_watch(caller, path, _LASTING_KINDS.get(reader.int32()))
+                except (RequestRefusedError, PermissionDeniedError, LimitExceededError):
+                    await asyncio.sleep(zookeeper_limits.REFUSED_WATCH_PAUSE_MS / 1000.0)
+                    raise
                 return wire.INT.pack(Code.OK)
             case Op.CHECK_WATCHES | Op.REMOVE_WATCHES:
                 self._find_watches(path, reader.int32(), removes=op == Op.REMOVE_WATCHES)
@@ -135,7 +152,10 @@ class TreeRequests:
         found, watch_item = None, None
         match place := self._layout.place(path):
             case ItemPath():
-                found, watch_item = await self._items.read(caller, place.key, lists=lists)
+                as_tree = lists or place.key.group in self._tree_groups
+                found, watch_item = await self._items.read(caller, place.key, as_tree=as_tree)
+                if lists:
+                    self._follow_as_tree(place.key.group)
             case InstancePath():
                 await self._folders.ready()
                 found = self._folders.read(caller, place)
@@ -154,15 +174,46 @@ class TreeRequests:
 
     # --- watches ---------------------------------------------------------------------------
 
-    async def _add_watch(self, caller: Caller, path: str, mode: int) -> None:
-        place = self._layout.place(path)
-        if mode != _RECURSIVE_MODE or not isinstance(place, InstancePath) or place.category:
+    def _follow_as_tree(self, group: str) -> None:
+        if len(self._tree_groups) < limits.FOREIGN_GROUPS_MAX:
+            self._tree_groups.add(group)
+
+    async def _add_watch(self, caller: Caller, path: str, kind: WatchKind | None) -> None:
+        is_recursive = kind is WatchKind.RECURSIVE
+        # The folder of Dubbo's groups lists only one of them.
+        is_of_groups = is_recursive and path == f"{self._layout.dubbo}/config"
+        top = f"{path}/dubbo" if is_of_groups else path
+        place = self._layout.place(top)
+        if kind is not None and isinstance(place, ItemPath):
+            await self._watch_items(caller, place.key, kind, path, top)
+        elif is_recursive and isinstance(place, InstancePath) and not place.category:
+            await self._read(caller, path)
+            self._watcher.add(WatchKind.RECURSIVE, path)
+        else:
             raise RequestRefusedError(
                 Code.UNIMPLEMENTED,
-                "a lasting watch must be recursive, and on an application: use one-time watches",
+                "a lasting watch must be on configuration, or recursive and on an application: a "
+                "CuratorCache stays empty here",
             )
-        await self._read(caller, path)
-        self._watcher.add(WatchKind.RECURSIVE, path)
+
+    async def _watch_items(
+        self, caller: Caller, key: ServiceKey, kind: WatchKind, path: str, top: str
+    ) -> None:
+        """Set a lasting watch on `path`, for the item at `top` and those below it."""
+
+        def fire(event: WatchEvent, name: str) -> None:
+            below = name[len(key.service) :].removeprefix("/")
+            self._watcher.fire(event, f"{top}/{below}" if below else top)
+
+        def on_failed() -> None:
+            self._leave("its watch of configuration has failed")
+
+        start = await self._items.lasting_observer(
+            caller, key, fire, on_failed, recursive=kind is WatchKind.RECURSIVE
+        )
+        if self._watcher.add(kind, path):
+            self._watcher.on_removal(kind, path, start())
+        self._follow_as_tree(key.group)
 
     def _find_watches(self, path: str, type_: int, *, removes: bool) -> None:
         kinds = list(WatchKind) if type_ == _ANY_WATCHER else _WATCHER_TYPES.get(type_, [])
@@ -177,10 +228,10 @@ class TreeRequests:
         """Fire every watch that may have missed a change; the client then reads again."""
         reader.int64()
         on_data, on_existence, on_children = reader.texts(), reader.texts(), reader.texts()
-        recursive = [reader.texts(), reader.texts()][1] if has_lasting else []
-        for path in recursive:
-            with suppress(PermissionDeniedError):
-                await self._add_watch(caller, path, _RECURSIVE_MODE)
+        for kind in _LASTING_KINDS.values() if has_lasting else ():
+            for path in reader.texts():
+                with suppress(PermissionDeniedError):
+                    await self._add_watch(caller, path, kind)
         for paths, present in ((on_data, WatchEvent.CHANGED), (on_existence, WatchEvent.CREATED)):
             for path in paths:
                 event: WatchEvent | None = present

@@ -1,6 +1,7 @@
 """The watches of a port's connections. Pure, but for the callback that sends a frame.
 
-Invariant: one change sends a connection one event for a path, however many of its watches match.
+Invariant: a change of an instance sends a connection one event for a path, however many of its
+watches match.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ from ssgovern.errors import LimitExceededError
 
 
 class WatchKind(Enum):
-    """The first two kinds fire once. A recursive watch covers an application's instances."""
+    """The first two kinds fire once. A recursive watch also covers the nodes below its own."""
 
     DATA = auto()
     CHILDREN = auto()
+    PERSISTENT = auto()
     RECURSIVE = auto()
 
 
@@ -79,7 +81,7 @@ class Watcher:
         return (kind, path) in self._held
 
     def recursive_paths(self) -> list[str]:
-        """Return the paths whose events reveal the names of instances."""
+        """Return the paths whose events reveal the names of other nodes."""
         return [path for kind, path in self._held if kind is WatchKind.RECURSIVE]
 
     def remove(self, kind: WatchKind, path: str) -> None:

@@ -9,7 +9,7 @@ import socket
 import ssl
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,7 @@ from processes import NodeProcess, free_port
 from waiting import wait_until
 
 from ssgovern.capabilities.zookeeper import limits, wire
-from ssgovern.capabilities.zookeeper.wire import Code, Op
+from ssgovern.capabilities.zookeeper.wire import Code, Op, WatchEvent
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import RemoteProtocolError
 
@@ -425,3 +425,94 @@ def test_the_port_requires_tls_when_the_node_has_a_certificate(tmp_path: Path) -
         client.stop()
         client.close()
         node.kill()
+
+
+def next_events(raw: Raw, count: int) -> list[tuple[int, str]]:
+    """Wait for some events, and return all that have arrived."""
+    wait_until(lambda: raw.ask(Op.SYNC, wire.text("/")) == 0 and len(raw.events) >= count)
+    events, raw.events = raw.events, []
+    return events
+
+
+def test_a_lasting_watch_follows_the_items_that_the_client_may_read(tmp_path: Path) -> None:
+    """Folders come before their items and go after them; a removed watch is silent."""
+
+    def body(site: Site) -> None:
+        access, centre = AccessAdministration(site.sdk), site.sdk.configuration
+        grant = "default", "zookeeper-config/app/*", ["config-read"]
+        site.run(access.set_role("app", [grant]))
+        token = site.run(access.create_token(roles=["app"])).token
+        app, item = "/config/app", "/config/app/limit"
+
+        def publish(name: str, content: str) -> None:
+            site.run(centre.publish(name, content, group="zookeeper-config"))
+
+        with Raw(site.port) as deep, Raw(site.port) as flat:
+            for raw, path, mode in ((deep, "/config", 1), (flat, app, 0)):
+                credentials = wire.text("digest") + wire.text(f"any:{token}")
+                assert raw.ask(Op.AUTH, bytes(4) + credentials) == Code.OK
+                assert raw.ask(Op.ADD_WATCH, wire.text(path) + wire.INT.pack(mode)) == Code.OK
+            for path, code in (("/config/other", Code.NO_AUTH), ("/", Code.UNIMPLEMENTED)):
+                assert deep.ask(Op.ADD_WATCH, wire.text(path) + wire.INT.pack(1)) == code
+            publish("other/limit", "0")
+            publish("app/limit", "1")
+            assert next_events(deep, 2) == [(WatchEvent.CREATED, app), (WatchEvent.CREATED, item)]
+            assert next_events(flat, 2) == [(WatchEvent.CHILDREN, app), (WatchEvent.CREATED, app)]
+            publish("app/limit", "2")
+            assert next_events(deep, 1) == [(WatchEvent.CHANGED, item)]
+            assert flat.ask(Op.REMOVE_WATCHES, wire.text(app) + wire.INT.pack(4)) == Code.OK
+            site.run(centre.delete("app/limit", group="zookeeper-config"))
+            assert next_events(deep, 2) == [(WatchEvent.DELETED, item), (WatchEvent.DELETED, app)]
+            assert next_events(flat, 0) == []
+
+    with_site(tmp_path, body, GUARDED)
+
+
+def test_a_tree_of_dubbos_configuration_has_our_rules(tmp_path: Path) -> None:
+    """A rule appears, changes with a rising mzxid, is hidden by a stored item, and goes."""
+    name, route = "com.shop.Orders:1.0:eu.condition-router", "@orders/ssg-rules.route.yaml"
+    path = f"/dubbo/config/dubbo/{name}"
+
+    def body(site: Site) -> None:
+        centre, mzxids = site.sdk.configuration, [0]
+        with (
+            site.kazoo() as client,
+            Raw(site.port) as raw,
+            closing(TreeCache(client, "/dubbo/config")) as tree,
+        ):
+
+            def expect(event: WatchEvent, content: bytes) -> None:
+                assert next_events(raw, 1) == [(event, path)]
+                wait_until(lambda: content in getattr(tree.get_data(path), "data", b""))
+                mzxids.append(client.get(path)[1].mzxid)
+                assert mzxids[-1] > mzxids[-2]
+
+            tree.start()
+            client.create(f"{PROVIDERS}/{quote_plus(URL + '&application=orders')}", ephemeral=True)
+            assert raw.ask(Op.ADD_WATCH, wire.text("/dubbo/config") + wire.INT.pack(1)) == Code.OK
+            for zone in "abcd":
+                rule = f"{{kind: route, service: orders, rules: [{{to: {{zone: {zone}}}}}]}}"
+                site.run(centre.publish(route, rule))
+                event = WatchEvent.CREATED if zone == "a" else WatchEvent.CHANGED
+                expect(event, f"zone = {zone}".encode())
+            site.run(centre.publish(name, "stored", group="dubbo", type="text"))
+            expect(WatchEvent.CHANGED, b"stored")
+            site.run(centre.delete(name, group="dubbo"))
+            expect(WatchEvent.CHANGED, b"zone = d")
+            site.run(centre.delete(route))
+            assert next_events(raw, 1) == [(WatchEvent.DELETED, path)]
+            wait_until(lambda: tree.get_data(path) is None)
+
+    with_site(tmp_path, body)
+
+
+def test_a_tree_has_the_folders_of_any_group(tmp_path: Path) -> None:
+    """A folder that a listing has shown can also be read."""
+
+    def body(site: Site) -> None:
+        site.run(site.sdk.configuration.publish("a/b", "1", group="dubbo-metadata"))
+        with site.kazoo() as client:
+            assert client.get_children("/dubbo/metadata") == ["a"]
+            assert client.get("/dubbo/metadata/a")[1].numChildren == 1
+
+    with_site(tmp_path, body)

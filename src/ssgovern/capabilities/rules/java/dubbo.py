@@ -41,6 +41,8 @@ MAPPING_GROUP = "mapping"
 
 The group has one item for each interface.
 """
+PROVIDERS = "providers:"
+"""The start of the name of a service whose instances offer one interface."""
 CONDITIONS, TAGS, OVERRIDES = SUFFIXES = ".condition-router", ".tag-router", ".configurators"
 
 _WORD = r"[A-Za-z0-9_.:/@+-]"
@@ -110,10 +112,15 @@ def mapped_applications(mapping: bytes) -> set[str]:
     return {each.strip() for each in mapping.decode(errors="replace").split(",")} - {""}
 
 
+def subject_of(service: str) -> str:
+    """Return the `INTERFACE:VERSION:GROUP` of a providers' service; see `sources_of`."""
+    return service.removeprefix(PROVIDERS).replace("___", "$")
+
+
 def sources_of(subject: str) -> tuple[str, str]:
     """Return the mapping item and the providers' service of `INTERFACE:VERSION:GROUP`."""
     escaped = subject.replace("$", "___")
-    return escaped.partition(":")[0], f"providers:{escaped}"
+    return escaped.partition(":")[0], f"{PROVIDERS}{escaped}"
 
 
 def _encoded(version: str, **members: object) -> bytes:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -16,7 +17,7 @@ from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.derived import DerivedContent
 from ssgovern.capabilities.rules.java import dubbo
-from ssgovern.capabilities.rules.java.items import JavaName
+from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
 from ssgovern.client.following.watch import Target
 from ssgovern.errors import SsGovernError, UnavailableError
@@ -26,6 +27,7 @@ _logger = logging.getLogger("ssgovern.rules")
 
 S = TypeVar("S", bound=RuleSource[Any])
 
+_ITEMS_PER_TURN = 100
 _RETRY_S = 1.0
 _CLOCK_CHECK_S = 60.0
 """The longest that a timer waits for a rule's end time before the clock is checked again.
@@ -63,7 +65,7 @@ class JavaItem:
             if self._is_stale:
                 self._is_stale = False
                 try:
-                    content = await self._owner.compute(self)
+                    content = await self._compute()
                 except BaseException:
                     self._is_stale = True
                     raise
@@ -78,6 +80,24 @@ class JavaItem:
         """Stop following the item."""
         self.is_closed = True
         self._owner.release(self)
+
+    async def _compute(self) -> DerivedContent | None:
+        return await self._owner.compute(self)
+
+
+class DubboListing(JavaItem):
+    """The items of the interfaces that have providers, and of their applications.
+
+    Implements `DerivedListing`.
+    """
+
+    def __init__(self, owner: JavaItems, namespace: str, on_change: Callable[[], None]) -> None:
+        super().__init__(owner, namespace, JavaName("", ""), on_change)
+        self.digests: dict[str, int] = {}
+
+    async def _compute(self) -> DerivedContent:
+        self.digests = await self._owner.dubbo_digests(self)
+        return DerivedContent("text", repr(sorted(self.digests.items())).encode(), 0)
 
 
 class JavaItems:
@@ -99,6 +119,12 @@ class JavaItems:
         name = JavaName.parse(key.group, key.service)
         return None if name is None else JavaItem(self, key.namespace, name, on_change)
 
+    def open_listing(
+        self, namespace: str, group: str, on_change: Callable[[], None]
+    ) -> DubboListing | None:
+        """Return the listing of Dubbo's items; implements `ListedItems`."""
+        return DubboListing(self, namespace, on_change) if group == dubbo.GROUP else None
+
     def queue(self, item: JavaItem) -> None:
         """Update an item without waiting for a read, so that its listeners learn of a change."""
         self._stale[item] = None
@@ -117,18 +143,48 @@ class JavaItems:
     async def compute(self, item: JavaItem) -> DerivedContent | None:
         """Return an item's present content. Raises `SsGovernError`s."""
         name, application = item.name, item.name.subject
-        rules = Pattern(item.namespace, DEFAULT_GROUP, "@")
-        book = await (await self._items(item, rules)).book(
-            self._cluster_client, self._wall_ms() / 1000.0
-        )
-        if book.ends_s is not None:
-            self._woken.set()
+        book = await self._book(item)
         if book.is_empty:
             return None
         if name.is_of_interface:
             application = await self._application(item)
         content = book.content(name, application) if application else None
         return None if content is None else DerivedContent(name.type, content, self._wall_ms())
+
+    async def dubbo_digests(self, listing: DubboListing) -> dict[str, int]:
+        """Return the CRC of each listed item that has content. Raises `SsGovernError`s."""
+        book = await self._book(listing)
+        if book.is_empty:
+            return {}
+        mappings = await self._items(listing, Pattern(listing.namespace, dubbo.MAPPING_GROUP, ""))
+        every = Pattern(listing.namespace, DEFAULT_GROUP, dubbo.PROVIDERS)
+        new = DubboProviders(self._service_cache, every)
+        providers = await _follow(listing, self._providers, every, new)
+        mapped = {name: version.content or b"" for name, version in mappings.present(bool)}
+        wanted: dict[JavaName, str] = {}
+        for service, named in providers.by_service().items():
+            wanted.update((JavaName(each, dubbo.TAGS), each) for each in sorted(named) if each)
+            subject = dubbo.subject_of(service)
+            names = (
+                dubbo.mapped_applications(mapped.get(dubbo.sources_of(subject)[0], b"")) or named
+            )
+            for suffix in (dubbo.CONDITIONS, dubbo.OVERRIDES) if len(names) == 1 else ():
+                if (name := JavaName.parse(dubbo.GROUP, subject + suffix)) and min(names):
+                    wanted[name] = min(names)
+        digests = {}
+        for count, (name, application) in enumerate(wanted.items(), 1):
+            if (content := book.content(name, application)) is not None:
+                digests[name.subject + name.suffix] = zlib.crc32(content)
+            if count % _ITEMS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        return digests
+
+    async def _book(self, item: JavaItem) -> RuleBook:
+        rules = await self._items(item, Pattern(item.namespace, DEFAULT_GROUP, "@"))
+        book = await rules.book(self._cluster_client, self._wall_ms() / 1000.0)
+        if book.ends_s is not None:
+            self._woken.set()
+        return book
 
     async def _application(self, item: JavaItem) -> str:
         """Return the only application that offers an item's interface, or ""."""

@@ -64,12 +64,21 @@ class RuleSource(Generic[M]):
 
 
 class DubboProviders(RuleSource[model_pb2.Instance]):
-    """A subscription to the providers of one interface."""
+    """A subscription to the providers of one interface, or of all."""
 
     def applications(self) -> set[str]:
         """Return the applications that the providers name; "" for a provider that names none."""
-        copies = () if self._topic is None else self._topic.copies()
-        return {each.metadata.get("application", "") for it in copies for each in it.messages()}
+        return {name for names in self.by_service().values() for name in names}
+
+    def by_service(self) -> dict[str, frozenset[str]]:
+        """Return the applications of each service that has providers."""
+        found = {}
+        for copy in () if self._topic is None else self._topic.copies():
+            if DubboProviders not in copy.rendered:
+                names = (each.metadata.get("application", "") for each in copy.messages())
+                copy.rendered[DubboProviders] = frozenset(names)
+            found[copy.key.service] = copy.rendered[DubboProviders]
+        return found
 
 
 class StoredItems(RuleSource[pb.ConfigVersion]):
