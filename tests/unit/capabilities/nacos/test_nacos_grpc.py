@@ -356,8 +356,11 @@ def listening_to(**md5s: str) -> list[dict[str, str]]:
     return [{"dataId": name, "group": "DEFAULT_GROUP", "md5": each} for name, each in md5s.items()]
 
 
-def test_a_full_node_sends_clients_on(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_full_node_sends_clients_on(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It logs that once, and a client that stays still sees the changes of its other items."""
+    monkeypatch.setattr(nacos_limits, "NACOS_SEND_AWAY_MS", 600_000)
 
     async def body(served: Served) -> None:
         http, listen = served.http["nacos"], "ConfigBatchListenRequest"
@@ -378,6 +381,10 @@ def test_a_full_node_sends_clients_on(tmp_path: Path, caplog: pytest.LogCaptureF
             assert [each["dataId"] for each in changed] == ["a"]
             polled = await http.post("/nacos/v1/cs/configs/listener", data=form)
             assert polled.text == "a%02DEFAULT_GROUP%01"
+        async with connected(served.ports["nacos"]) as client:
+            await client.ok(listen, configListenContexts=listening_to(b=""))
+            changed = (await client.ok(listen, configListenContexts=both))["changedConfigs"]
+            assert [each["dataId"] for each in changed] == ["a"]
         assert caplog.text.count("cannot follow") == 1
 
     with_nacos(tmp_path, body, {"limits.followed_max": "1"})

@@ -46,6 +46,8 @@ class NacosSession:
         self.is_python = "python" in client_version.lower()
         self.client = client
         self.is_open = True
+        self.was_sent_away = False
+        """Whether the node has told the client to reconnect, for lack of room."""
         self.send = send
         self.close = close
         """Closes the connection. The client then reconnects and repeats its requests."""

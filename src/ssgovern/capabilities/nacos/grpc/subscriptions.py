@@ -215,11 +215,29 @@ class NacosSubscriptions:
 
     def on_closed(self, session: NacosSession) -> None:
         """End the subscriptions of a lost connection."""
+        if session.was_sent_away:
+            self._keep_room(session)
         for selection in list(self._services.get(session, ())):
             self.unsubscribe(session, selection)
         self.stop_listening(session, list(self._items.get(session, ())))
         self._services.pop(session, None)
         self._items.pop(session, None)
+
+    def _keep_room(self, session: NacosSession) -> None:
+        """Keep a client's topics, or the request that it repeats on its return would evict one."""
+        observed = [each.copy.topic.observers for each in self._items.get(session, {}).values()]
+        observed += (self._selected[e].followed.observers for e in self._services.get(session, ()))
+
+        def keep() -> None:
+            """A topic with an observer is never evicted."""
+
+        def release() -> None:
+            for observers in observed:
+                observers.pop(keep, None)
+
+        for observers in observed:
+            observers[keep] = None
+        self._loop.call_later(limits.NACOS_SEND_AWAY_MS / 1000.0, release)
 
     def check_rights(self, session: NacosSession) -> None:
         """Raise if a connection has lost the right to one of its subscriptions."""
