@@ -22,6 +22,7 @@ from ssgovern.model import ORIGIN, LogPosition, ServiceKey
 from ssgovern.model.session import SESSION_ID_BYTES
 from ssgovern.wire.pb import applied_pb2
 
+_NAMED, _UNNAMED, _NO_APP = " (Nacos)", "Nacos client", "unknown"
 _APP_CHARS_MAX = 100
 _BEHIND_MS_MAX = (1 << 32) - 1
 
@@ -41,8 +42,15 @@ def listening_client(
     """Name a client. Long polls have no `connection_id`, so their address and app identify them."""
     app = "".join(filter(str.isprintable, app[:_APP_CHARS_MAX]))
     digest = hashlib.sha256(f"{connection_id} {address} {app}".encode()).digest()
-    name = f"{app} (Nacos)" if app not in ("", "unknown") else "Nacos client"
+    name = app + _NAMED if app not in ("", _NO_APP) else _UNNAMED
     return ListeningClient(digest[:SESSION_ID_BYTES], name, address, identity)
+
+
+def app_in(client_name: str) -> str | None:
+    """Return the application in the name of a `ListeningClient`; None for any other name."""
+    if client_name == _UNNAMED:
+        return _NO_APP
+    return client_name.removesuffix(_NAMED) if client_name.endswith(_NAMED) else None
 
 
 @dataclass(slots=True)

@@ -193,7 +193,7 @@ class NacosItems:
         if wanted.addresses:
             version.audience.names.extend(wanted.addresses)
         was_secret = bool(latest.versions) and latest.versions[0].secret
-        await self._change(caller, key, version, if_version, was_secret=was_secret)
+        await _change(self._for(caller), key, version, if_version, was_secret=was_secret)
         for merged in self._names.merged_in(item):
             if merged not in self._warned:
                 self._warned.add(merged)
@@ -208,7 +208,14 @@ class NacosItems:
     async def delete(self, caller: Caller, key: ServiceKey) -> None:
         """Delete an item, if it exists."""
         with suppress(NotFoundError):
-            await self._change(caller, key, pb.ConfigVersion(deleted=True), None)
+            await _change(self._for(caller), key, pb.ConfigVersion(deleted=True), None)
+
+    async def store_for(self, caller: Caller, key: ServiceKey, content: bytes | None) -> None:
+        """Publish an item of the port's own, or delete it. The calling code has checked rights."""
+        version = pb.ConfigVersion(deleted=True)
+        if content is not None:
+            version = pb.ConfigVersion(type="json", content=content)
+        await _change(self._for(caller).unrestricted(), key, version, None)
 
     async def abandon_trial(self, caller: Caller, key: ServiceKey) -> None:
         """End an item's trial, if there is one."""
@@ -216,7 +223,7 @@ class NacosItems:
         if latest.trial:
             comment = f"abandoned version {latest.trial}"
             version = pb.ConfigVersion(restores=latest.present, comment=comment)
-            await self._change(caller, key, version, latest.trial)
+            await _change(self._for(caller), key, version, latest.trial)
 
     async def _compare(self, caller: Caller, key: ServiceKey, number: int, md5: str) -> None:
         if md5_of((await self.read(caller, key, number)).content or b"") != md5:
@@ -224,25 +231,24 @@ class NacosItems:
                 f"{key.service} no longer has the content of casMd5: read it again", version=number
             )
 
-    async def _change(
-        self,
-        caller: Caller,
-        key: ServiceKey,
-        version: pb.ConfigVersion,
-        if_version: int | None,
-        *,
-        was_secret: bool | None = None,
-    ) -> None:
-        items = self._for(caller)
-        response = await items.publish_or_text(
-            key, version, if_version=if_version, was_secret=was_secret
+
+async def _change(
+    items: ItemsFor,
+    key: ServiceKey,
+    version: pb.ConfigVersion,
+    if_version: int | None,
+    *,
+    was_secret: bool | None = None,
+) -> None:
+    response = await items.publish_or_text(
+        key, version, if_version=if_version, was_secret=was_secret
+    )
+    if not response.version.version:
+        # If the version was only proposed for approval, report an error. Success would make the
+        # client believe that the version is live.
+        number = response.version.proposal
+        raise RevisionConflictError(
+            f"{key.service} requires approval: the change waits as proposal {number}, until "
+            f"another person runs `ss-govern config approve {key.service} {number}`",
+            proposal=number,
         )
-        if not response.version.version:
-            # If the version was only proposed for approval, report an error. Success would make the
-            # client believe that the version is live.
-            number = response.version.proposal
-            raise RevisionConflictError(
-                f"{key.service} requires approval: the change waits as proposal {number}, until "
-                f"another person runs `ss-govern config approve {key.service} {number}`",
-                proposal=number,
-            )

@@ -53,9 +53,11 @@ NACOS_POLL_PAUSE_MS = 10_000
 """How long a client counts as an item's follower after its long poll has ended."""
 NACOS_PAUSING_MAX = 100_000
 """How many such pairs of client and item a node remembers."""
+NACOS_SETTINGS_WAIT_MS = 500
+"""How long a list with unhealthy instances waits for its service's threshold to load."""
 NACOS_RENDERINGS_MAX = 8
 """How many different encodings of one service's instance list a node caches."""
 NACOS_PAGE_MAX = 500
 """Items or versions on one page."""
 NACOS_PAGE_BYTES_MAX = 32 << 20
-"""Total content size of one page of items."""
+"""Total content size of one page of items, of an export and of an import."""

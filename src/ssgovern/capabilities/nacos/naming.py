@@ -18,7 +18,7 @@ from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import json_bytes
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.api.foreign.topic_cache import TopicCopy
-from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos import document, service_settings
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey, our_group
@@ -48,29 +48,42 @@ class ServiceSelection(NamedTuple):
     """Cluster names separated by commas; empty for all clusters."""
     healthy_only: bool = False
 
-    def hosts(self, copy: TopicCopy[model_pb2.Instance]) -> bytes:
-        """Return the selected instances as a JSON array, encoded once per change."""
-        variant = document.PROTOCOL, self.service.group, self.clusters, self.healthy_only
-        found: bytes | None = copy.rendered.get(variant)
+    def hosts(
+        self, copy: TopicCopy[model_pb2.Instance], threshold: float | None
+    ) -> tuple[bytes, bool]:
+        """Return the selected instances as a JSON array, and whether the threshold is reached.
+
+        The array is encoded once per change.
+        """
+        variant = document.PROTOCOL, self.service.group, self.clusters, self.healthy_only, threshold
+        found: tuple[bytes, bool] | None = copy.rendered.get(variant)
         if found is None:
             clusters = self.clusters.split(",")
-            found = json_bytes(
-                [
-                    document.write_instance(self.service, each)
-                    for each in copy.messages()
-                    if document.is_enabled(each)
-                    and (not self.clusters or document.cluster_of(each) in clusters)
-                    and (not self.healthy_only or document.is_healthy(each))
-                ]
-            )
+            rows = [
+                document.write_instance(self.service, each)
+                for each in copy.messages()
+                if document.is_enabled(each)
+                and (not self.clusters or document.cluster_of(each) in clusters)
+            ]
+            healthy = [each for each in rows if each["healthy"]]
+            if threshold is not None and rows and len(healthy) / len(rows) <= threshold:
+                found = json_bytes([each | {"healthy": True} for each in rows]), True
+            else:
+                found = json_bytes(healthy if self.healthy_only else rows), False
             if len(copy.rendered) < nacos_limits.NACOS_RENDERINGS_MAX:
                 copy.rendered[variant] = found
         return found
 
     def service_info(
-        self, copy: TopicCopy[model_pb2.Instance], changed_at: int, *, is_http: bool = False
+        self,
+        copy: TopicCopy[model_pb2.Instance],
+        changed_at: int,
+        threshold: float | None,
+        *,
+        is_http: bool = False,
     ) -> bytes:
         """Return Nacos's ServiceInfo. `changed_at` is a timestamp from the `ChangeClock`."""
+        hosts, is_reached = self.hosts(copy, threshold)
         service = self.service
         head = {
             "name": service.grouped if is_http else service.key.service,
@@ -80,10 +93,18 @@ class ServiceSelection(NamedTuple):
             "lastRefTime": changed_at,
             "checksum": "",
             "allIPs": False,
-            "reachProtectionThreshold": False,
+            "reachProtectionThreshold": is_reached,
             "valid": True,
         }
-        return b'%b,"hosts":%b}' % (json_bytes(head)[:-1], self.hosts(copy))
+        return b'%b,"hosts":%b}' % (json_bytes(head)[:-1], hosts)
+
+
+def has_unhealthy(copy: TopicCopy[model_pb2.Instance]) -> bool:
+    """Whether a threshold could change a service's list. Only then is it worth following."""
+    if has_unhealthy not in copy.rendered:
+        listed = filter(document.is_enabled, copy.messages())
+        copy.rendered[has_unhealthy] = not all(map(document.is_healthy, listed))
+    return bool(copy.rendered[has_unhealthy])
 
 
 def selection_of(
@@ -110,30 +131,43 @@ class Naming:
         self._context.check_read(caller, key)
         return await self._context.service_cache.read(key)
 
+    async def threshold(self, caller: Caller, key: ServiceKey) -> float | None:
+        """Return a service's protection threshold; None if it has none or needs none now."""
+        if not has_unhealthy(await self.copy_of(caller, key)):
+            return None
+        topic = await service_settings.maybe_follow(self._context.item_cache, key)
+        await service_settings.wait_briefly(self._context.item_cache, [topic])
+        return service_settings.threshold_in(topic, key)
+
     async def service_info(
         self, caller: Caller, selection: ServiceSelection, *, is_http: bool
     ) -> bytes:
         """Return the current ServiceInfo of a selection."""
+        threshold = await self.threshold(caller, selection.service.key)
         copy = await self.copy_of(caller, selection.service.key)
         return selection.service_info(
-            copy, self._context.service_cache.clock.now(), is_http=is_http
+            copy, self._context.service_cache.clock.now(), threshold, is_http=is_http
         )
 
     async def services(
         self, caller: Caller, namespace: str, fields: Fields
     ) -> tuple[int, list[str]]:
         """Return the number of a group's readable services, and the requested page of names."""
-        reach = self._context.access.reach(caller.principal, "read")
         group = our_group(fields.text("groupName"))
         size = fields.whole("pageSize", 20)
         # Pages count from 1, but Dubbo asks for page 0. Treat that as the first page.
         start = max(fields.whole("pageNo", 1) - 1, 0) * size
-        check_name("namespace", namespace)
         check_name("group", group)
+        names = [each.service for each in await self.readable(caller, namespace, group)]
+        return len(names), names[start : start + size]
+
+    async def readable(self, caller: Caller, namespace: str, group: str) -> list[ServiceKey]:
+        """Return the services that the caller may read; with an empty group, of all groups."""
+        reach = self._context.access.reach(caller.principal, "read")
+        check_name("namespace", namespace)
         session = await self._context.backend.cluster_client.session()
         found = await list_services(session, namespace, group, "", limits.HTTP_FORWARD_MS / 1000.0)
-        names = [each.key.service for each in found if reach is None or reach.matches(each.key)]
-        return len(names), names[start : start + size]
+        return [each.key for each in found if reach is None or reach.matches(each.key)]
 
     async def instances_at(
         self, caller: Caller, action: str, key: ServiceKey, address: tuple[str, int]

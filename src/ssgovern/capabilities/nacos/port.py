@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 
 from ssgovern.capabilities.nacos.grpc.server import GrpcPort
@@ -10,9 +10,12 @@ from ssgovern.capabilities.nacos.http.routes import dialect_of
 from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.capabilities.nacos.naming import Naming
+from ssgovern.capabilities.nacos.service_settings import service_of
 from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET, NacosSettings
 from ssgovern.capabilities.nacos.shared import NacosParts
+from ssgovern.model import ServiceKey
 from ssgovern.node.lifecycle import RunContext
+from ssgovern.wire.pb import applied_pb2
 
 
 @asynccontextmanager
@@ -22,9 +25,17 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     names = NacosNames(settings.namespace)
     naming = Naming(context, probes_persistent=settings.probe_persistent)
     parts = NacosParts(context, names, naming, NacosItems(context, names))
-    context.item_followers = parts.items.followers.rows
+    grpc = GrpcPort(parts)
+
+    def followers(item: ServiceKey) -> Iterable[applied_pb2.ServiceSubscriber]:
+        # A service's settings take effect at its subscribers.
+        if (service := service_of(item)) is not None:
+            return grpc.subscriptions.subscribers(service)
+        return parts.items.followers.rows(item)
+
+    context.item_followers = followers
     async with (
         context.serving_http(settings.host, settings.port, dialect_of(parts)),
-        GrpcPort(parts).serving(settings.host, settings.port + GRPC_PORT_OFFSET),
+        grpc.serving(settings.host, settings.port + GRPC_PORT_OFFSET),
     ):
         yield

@@ -21,7 +21,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.topics import SCHEMA
 
 METADATA = ".metadata.yml"
-_METADATA_V1 = ".meta.yml"
+METADATA_V1 = ".meta.yml"
 """Holds only the names of applications, which items do not have."""
 _SYSTEM = re.compile(r"__MACOSX|\.DS_Store|Thumbs\.db|desktop\.ini|\._.*", re.IGNORECASE)
 
@@ -39,6 +39,8 @@ class Packed(NamedTuple):
     is_exported: bool = False
     """Whether the archive's metadata lists the file."""
     may_be_empty: bool = False
+    app: str = ""
+    """Nacos's `appName`."""
 
 
 @dataclass(slots=True)
@@ -68,7 +70,7 @@ def noise_in(path: str) -> TransferNote | None:
 
 def is_metadata(path: str) -> bool:
     """Whether a path names a metadata file of this layout."""
-    return path.rpartition("/")[2] in (METADATA, _METADATA_V1)
+    return path.rpartition("/")[2] in (METADATA, METADATA_V1)
 
 
 def top_folder(paths: Collection[str]) -> str:
@@ -116,7 +118,7 @@ def list_nacos(
         below = path.removeprefix(top)
         if about := listed.pop(_comparable(below), None):
             found.items.append(described(path, about))
-        elif below in (METADATA, _METADATA_V1):
+        elif below in (METADATA, METADATA_V1):
             continue
         elif note := noise_in(below):
             found.leave_out(*note)
@@ -179,6 +181,7 @@ def described(path: str, about: Mapping[str, str]) -> Packed:
         _labels_of(about) or None,
         is_exported=True,
         may_be_empty="empty" in about,
+        app=about.get("appName", ""),
     )
 
 

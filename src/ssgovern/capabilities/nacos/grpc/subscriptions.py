@@ -10,25 +10,26 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.http import json_bytes
-from ssgovern.api.foreign.topic_cache import CachedServices, OnChange
+from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
-from ssgovern.capabilities.nacos import limits
+from ssgovern.capabilities.nacos import limits, service_settings
 from ssgovern.capabilities.nacos.grpc.payload import write_payload
 from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import SpelledKey
-from ssgovern.capabilities.nacos.naming import ServiceSelection
+from ssgovern.capabilities.nacos.naming import ServiceSelection, has_unhealthy
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import LimitExceededError, SsGovernError
-from ssgovern.wire.pb import model_pb2
+from ssgovern.model import ServiceKey
+from ssgovern.wire.pb import applied_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")
 
@@ -38,11 +39,21 @@ class _Selected:
     """The clients that subscribe to the same `ServiceSelection`, and so get the same pushes."""
 
     followed: CachedServices
-    listener: OnChange[model_pb2.Instance]
+    listener: Callable[..., None]
     sessions: dict[NacosSession, None] = field(default_factory=dict)
     newcomers: dict[NacosSession, None] = field(default_factory=dict)
     """The subscribers that have had no push yet."""
     has_changed: bool = False
+    settings: service_settings.SettingsTopic | None = None
+    """Followed from the time that the service first has an unhealthy instance."""
+
+    def observe(self, settings: service_settings.SettingsTopic | None) -> None:
+        """Replace `settings`."""
+        if self.settings is not None:
+            del self.settings.observers[self.listener]
+        self.settings = settings
+        if settings is not None:
+            settings.observers[self.listener] = None
 
 
 class _Listened(NamedTuple):
@@ -63,6 +74,7 @@ class NacosSubscriptions:
     def __init__(self, parts: NacosParts) -> None:
         self._context = parts.context
         self._stored = parts.items
+        self._naming = parts.naming
         self._loop = asyncio.get_running_loop()
         self._ids = itertools.count(1)
         self._selected: dict[ServiceSelection, _Selected] = {}
@@ -89,7 +101,7 @@ class NacosSubscriptions:
     ) -> bytes:
         """Subscribe to a selection and return its ServiceInfo."""
         key, cache = selection.service.key, self._context.service_cache
-        self._context.check_read(caller, key)
+        threshold = await self._naming.threshold(caller, key)
         followed = await cache.follow(key)
         # Check again, because the right may have been revoked during the wait.
         self._context.check_read(caller, key)
@@ -106,7 +118,7 @@ class NacosSubscriptions:
             # ignores the response.
             selected.sessions[session] = selected.newcomers[session] = None
             self._make_due(selection)
-        return selection.service_info(followed.copy_of(key), cache.clock.now())
+        return selection.service_info(followed.copy_of(key), cache.clock.now(), threshold)
 
     def unsubscribe(self, session: NacosSession, selection: ServiceSelection) -> None:
         """End a subscription, if it exists."""
@@ -118,6 +130,15 @@ class NacosSubscriptions:
         selected.newcomers.pop(session, None)
         if not selected.sessions:
             del self._selected[selection], selected.followed.listeners[selected.listener]
+            selected.observe(None)
+
+    def subscribers(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
+        """Yield the clients that subscribe to a service."""
+        selections = (each for name, each in self._selected.items() if name.service.key == key)
+        for client in (session.client for each in selections for session in each.sessions):
+            yield applied_pb2.ServiceSubscriber(
+                session_id=client.id, client_name=client.name, address=client.address
+            )
 
     def _on_change(self, selection: ServiceSelection, *_change: object) -> None:
         self._selected[selection].has_changed = True
@@ -134,17 +155,32 @@ class NacosSubscriptions:
             await asyncio.sleep(limits.NACOS_MERGE_MS / 1000.0)
             self._has_due.clear()
             due, self._due = self._due, {}
+            await self._load_thresholds(due)
             for selection in due:
                 if selection in self._selected:
                     self._push(selection, self._selected[selection])
                     await asyncio.sleep(0)
+
+    async def _load_thresholds(self, due: Iterable[ServiceSelection]) -> None:
+        cache, new = self._context.item_cache, []
+        for selection in due:
+            key, selected = selection.service.key, self._selected.get(selection)
+            if selected is not None and has_unhealthy(selected.followed.copy_of(key)):
+                topic = await service_settings.maybe_follow(cache, key)
+                if selected.sessions and topic is not selected.settings:
+                    selected.observe(topic)
+                    new.append(topic)
+            await asyncio.sleep(0)
+        if new:
+            await service_settings.wait_briefly(cache, new)
 
     def _push(self, selection: ServiceSelection, selected: _Selected) -> None:
         service = selection.service
         receivers = list(selected.sessions if selected.has_changed else selected.newcomers)
         selected.has_changed, selected.newcomers = False, {}
         copy = selected.followed.copy_of(service.key)
-        info = selection.service_info(copy, self._context.service_cache.clock.tick())
+        threshold = service_settings.threshold_in(selected.settings, service.key)
+        info = selection.service_info(copy, self._context.service_cache.clock.tick(), threshold)
         names = {
             "namespace": service.namespace,
             "groupName": service.group,

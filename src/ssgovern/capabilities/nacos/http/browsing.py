@@ -14,7 +14,8 @@ from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits as nacos_limits
-from ssgovern.capabilities.nacos.http.call import NacosCall
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.http.call import NacosCall, unsupported
 from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5_of, type_shown
 from ssgovern.capabilities.nacos.names import SpelledKey, our_group, their_group
 from ssgovern.errors import LimitExceededError, NotFoundError
@@ -68,8 +69,22 @@ def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Seq
 # --- items --------------------------------------------------------------------------------
 
 
-async def _listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
-    """Return the readable items that match the request's dataId, group and appName."""
+def _words(text: str) -> set[str]:
+    return {each.strip() for each in text.split(",")} - {""}
+
+
+def _has_attributes(version: ConfigVersion, fields: Fields) -> bool:
+    """Whether a version has the requested application, and one of the tags and of the types."""
+    tags, types = _words(fields.text("config_tags")), _words(fields.text("types"))
+    return (
+        fields.text("appName") in ("", version.labels.get(APP_LABEL))
+        and (not tags or not tags.isdisjoint(_words(version.labels.get(TAGS_LABEL, ""))))
+        and (not types or type_shown(version) in types)
+    )
+
+
+async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
+    """Return the readable items that match the request's dataId, group and attributes."""
     namespace, fields = call.namespace, call.fields
     pattern, groups = fields.text("dataId") or "*", fields.text("group") or "*"
     configuration = await ItemsFor.client(call.parts.context, call.caller).configuration(namespace)
@@ -82,8 +97,7 @@ async def _listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
         prefix = pattern.partition("*")[0]
         for each in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
             key = ServiceKey(namespace, group, each.name)
-            is_of_app = fields.text("appName") in ("", each.version.labels.get(APP_LABEL))
-            if is_of_app and matches(pattern, each.name):
+            if matches(pattern, each.name) and _has_attributes(each.version, fields):
                 item = SpelledKey(key, call.written_namespace, their_group(group))
                 found.append((item, each.version))
     return found
@@ -91,21 +105,23 @@ async def _listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
 
 async def search(call: NacosCall) -> Response:
     """Return a page of matching items with their contents."""
-    head, page = _page_of(call, await _listed(call))
+    if call.fields.has("config_detail"):
+        raise unsupported("a search by content here", "use the console's search")
+    head, page = _page_of(call, await listed(call))
     most = nacos_limits.NACOS_PAGE_BYTES_MAX
     if sum(version.size_bytes for _, version in page) > most:
         raise LimitExceededError(f"the page exceeds {most} bytes: lower pageSize", limit=most)
     rows = []
-    for item, listed in page:
+    for item, found in page:
         read = call.parts.items.read
-        version = listed if listed.secret else await read(call.caller, item.key, listed.version)
+        version = found if found.secret else await read(call.caller, item.key, found.version)
         rows.append(_described(item, version))
     return call.json({**head, "pageItems": rows})
 
 
 async def names(call: NacosCall) -> Response:
     """Return a namespace's items without their contents."""
-    return call.json([_described(*each) for each in await _listed(call)])
+    return call.json([_described(*each) for each in await listed(call)])
 
 
 async def details(call: NacosCall) -> Response:

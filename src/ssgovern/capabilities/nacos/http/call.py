@@ -10,6 +10,7 @@ from ssgovern.api.foreign.http import JSON, Request, Response, json_bytes, text_
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.shared import NacosParts
+from ssgovern.errors import InvalidArgumentError
 
 NO_RESOURCE, NO_INSTANCE, NO_SERVICE = 20004, 21003, 21008
 """Error codes of versions 2 and 3 of the Nacos API."""
@@ -61,6 +62,11 @@ class NacosCall(NamedTuple):
 
 
 NacosHandler: TypeAlias = Callable[[NacosCall], Awaitable[Response]]
+
+
+def unsupported(what: str, instead: str) -> InvalidArgumentError:
+    """Return the error for a part of a route that the port lacks."""
+    return InvalidArgumentError(f"ss-govern does not support {what}: {instead}")
 
 
 def coded(status: int, code: int, message: str, detail: str) -> Response:

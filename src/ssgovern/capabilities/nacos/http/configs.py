@@ -14,8 +14,8 @@ from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.followers import listening_client
-from ssgovern.capabilities.nacos.http import browsing
-from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded
+from ssgovern.capabilities.nacos.http import browsing, transfer
+from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded, unsupported
 from ssgovern.capabilities.nacos.items import (
     KEY_LABEL,
     identity_of,
@@ -36,9 +36,12 @@ _NO_CACHE = {"cache-control": "no-cache,no-store"}
 async def read(call: NacosCall) -> Response:
     """Return the version of an item that applies to this client.
 
-    In API version 1, the same route also serves searches, details and beta reads.
+    In API version 1, the same route also serves exports, searches, details and beta reads.
     """
     fields = call.fields
+    is_v2 = fields.flag("exportV2", default=False)
+    if call.version == 1 and (is_v2 or fields.flag("export", default=False)):
+        return await transfer.export(call, is_v2=is_v2)
     if call.version == 1 and fields.has("search"):
         return await browsing.search(call)
     if call.version == 1 and fields.text("show") == "all":
@@ -77,7 +80,11 @@ async def read(call: NacosCall) -> Response:
 
 
 async def publish(call: NacosCall) -> Response:
-    """Publish a version."""
+    """Publish a version. In API version 1, the same route also serves imports."""
+    if call.version == 1 and call.fields.flag("import", default=False):
+        return await transfer.import_(call)
+    if call.fields.flag("clone", default=False):
+        raise unsupported("cloning here", "use `ss-govern config copy`")
     item, headers = call.item(), call.request.headers
     in_headers = {name: headers.get(name.lower()) for name in ("casMd5", "betaIps")}
     wanted = read_publication(Fields({**in_headers, **call.fields.values}))
@@ -87,6 +94,8 @@ async def publish(call: NacosCall) -> Response:
 
 async def delete(call: NacosCall) -> Response:
     """Delete an item or, with `beta=true`, end its trial."""
+    if call.fields.has("delType"):
+        raise unsupported("deleting by ids", "name group and dataId")
     key, items = call.item().key, call.parts.items
     if call.fields.has("tag"):
         raise InvalidArgumentError("releases by tag are not supported", field="tag")

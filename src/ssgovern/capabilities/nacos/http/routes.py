@@ -22,7 +22,7 @@ from ssgovern.api.foreign.http import (
 )
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos.fields import Fields, as_naming_v1
-from ssgovern.capabilities.nacos.http import browsing, configs, services
+from ssgovern.capabilities.nacos.http import browsing, catalogue, configs, namespaces, services
 from ssgovern.capabilities.nacos.http.call import (
     NO_INSTANCE,
     NO_RESOURCE,
@@ -31,6 +31,7 @@ from ssgovern.capabilities.nacos.http.call import (
     NacosHandler,
     coded,
 )
+from ssgovern.capabilities.nacos.http.multipart import read_multipart
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 
@@ -51,13 +52,24 @@ _NAMING: tuple[tuple[str, str, NacosHandler], ...] = (
     ("PUT DELETE", "instance/metadata/batch", services.change_metadata),
     ("PUT", "health/instance", services.set_health),
     ("GET", "service/list", services.services),
-    ("GET", "service", services.service),
-    ("POST PUT", "service", services.declare_service),
-    ("DELETE", "service", services.delete_service),
+    ("GET", "service", catalogue.service),
+    ("POST PUT", "service", catalogue.declare_service),
+    ("DELETE", "service", catalogue.delete_service),
 )
 ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     *((methods, f"v{n}/ns/{path}", handle) for methods, path, handle in _NAMING for n in (1, 2)),
     ("GET", "v1/ns/catalog/instances", services.all_instances),
+    ("GET", "v1/ns/catalog/services", catalogue.services),
+    ("GET", "v1/ns/service/subscribers", catalogue.subscribers),
+    ("GET", "v1/console/namespaces", namespaces.listing),
+    ("POST", "v1/console/namespaces", namespaces.create),
+    ("PUT", "v1/console/namespaces", namespaces.edit),
+    ("DELETE", "v1/console/namespaces", namespaces.delete),
+    ("GET", "v2/console/namespace/list", namespaces.listing),
+    ("GET", "v2/console/namespace", namespaces.one),
+    ("POST", "v2/console/namespace", namespaces.create),
+    ("PUT", "v2/console/namespace", namespaces.edit),
+    ("DELETE", "v2/console/namespace", namespaces.delete),
     ("GET", "v1/cs/configs", configs.read),
     ("POST", "v1/cs/configs", configs.publish),
     ("DELETE", "v1/cs/configs", configs.delete),
@@ -97,6 +109,7 @@ def dialect_of(parts: NacosParts) -> Dialect:
     for path in _LOG_IN:
         router.add("POST", f"/nacos/{path}", partial(_log_in, parts))
     router.add("GET", "/nacos/v1/ns/operator/metrics", partial(_status, parts))
+    router.add("GET", "/nacos/actuator/health", partial(_health, parts))
     router.add("GET", "/nacos/v1/console/health/liveness", _liveness)
     router.add("GET", "/nacos/v1/console/health/readiness", partial(_readiness, parts))
     return Dialect(router, _rejection, _body_bytes_max)
@@ -116,7 +129,9 @@ def _fields_of(request: Request) -> Fields:
     """
     if not request.body:
         return Fields(request.query)
-    if request.headers.get("content-type", "").startswith("multipart/"):
+    if (content_type := request.headers.get("content-type", "")).startswith("multipart/"):
+        if "import" in request.query:
+            return Fields(read_multipart(content_type, request.body) | request.query)
         raise InvalidArgumentError("send the form URL-encoded, not as multipart", field="body")
     return Fields(dict(reversed(parse_pairs(request.body))) | request.query)
 
@@ -154,6 +169,11 @@ async def _log_in(parts: NacosParts, request: Request) -> Response:
 async def _status(parts: NacosParts, _request: Request) -> Response:
     status = "DOWN" if parts.context.backend.not_ready() else "UP"
     return Response(200, json_bytes({"status": status}), JSON)
+
+
+async def _health(parts: NacosParts, request: Request) -> Response:
+    response = await _status(parts, request)
+    return response._replace(status=503) if parts.context.backend.not_ready() else response
 
 
 async def _liveness(_request: Request) -> Response:

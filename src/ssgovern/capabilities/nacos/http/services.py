@@ -8,9 +8,8 @@ from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http.call import NO_INSTANCE, NacosCall, coded
-from ssgovern.capabilities.nacos.names import PUBLIC
 from ssgovern.capabilities.nacos.naming import no_instance, requested_change, selection_of
-from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BEAT_OK, _BEAT_UNKNOWN = 10200, 20404
@@ -124,8 +123,9 @@ async def instances(call: NacosCall) -> Response:
         healthy_only=fields.flag("healthyOnly", default=False),
     )
     if call.version == 3:
+        threshold = await naming.threshold(call.caller, selection.service.key)
         copy = await naming.copy_of(call.caller, selection.service.key)
-        return call.encoded(selection.hosts(copy))
+        return call.encoded(selection.hosts(copy, threshold)[0])
     return call.encoded(await naming.service_info(call.caller, selection, is_http=True))
 
 
@@ -144,56 +144,3 @@ async def services(call: NacosCall) -> Response:
     """Return a page of the names of a group's services."""
     count, names = await call.parts.naming.services(call.caller, call.namespace, call.fields)
     return call.json({"count": count, "doms" if call.version == 1 else "services": names})
-
-
-async def service(call: NacosCall) -> Response:
-    """Describe a service that has instances."""
-    named = call.service()
-    found = (await call.parts.naming.copy_of(call.caller, named.key)).messages()
-    if not found:
-        raise NotFoundError(f"service {named.grouped} has no instances", service=named.key.service)
-    checker = {"type": "TCP" if any(each.checks for each in found) else "NONE"}
-    clusters = {
-        name: {"name": name, "clusterName": name, "healthChecker": checker, "metadata": {}}
-        for name in sorted(map(document.cluster_of, found))
-    }
-    namespace = call.written_namespace or PUBLIC
-    described: dict[str, object] = {
-        "groupName": named.group,
-        "protectThreshold": 0.0,
-        "metadata": {},
-        "selector": {"type": "none", "contextType": "NONE"},
-    }
-    if call.version == 1:
-        described |= {"namespaceId": namespace, "name": named.key.service}
-        return call.json({**described, "clusters": list(clusters.values())})
-    described |= {"namespace": namespace, "serviceName": named.key.service}
-    is_ephemeral = all(map(document.is_ephemeral, found))
-    return call.json({**described, "clusterMap": clusters, "ephemeral": is_ephemeral})
-
-
-async def declare_service(call: NacosCall) -> Response:
-    """Accept the creation or update of a service without storing anything.
-
-    A service exists only while it has instances, so a request with service settings is rejected.
-    """
-    fields = call.fields
-    call.parts.context.access.check(call.caller.principal, "register", *call.service().key)
-    selects = fields.inner("selector").text("type") not in ("", "none")
-    if fields.number("protectThreshold", 0.0) or fields.pairs("metadata") or selects:
-        raise InvalidArgumentError(
-            "ss-govern keeps no protectThreshold, metadata or selector for a service: omit them",
-            field="protectThreshold",
-        )
-    return call.ok()
-
-
-async def delete_service(call: NacosCall) -> Response:
-    """Succeed if the service has no instances; there is nothing else to delete."""
-    named, context = call.service(), call.parts.context
-    context.access.check(call.caller.principal, "register", *named.key)
-    if not (await context.service_cache.read(named.key)).is_empty:
-        raise InvalidArgumentError(
-            f"service {named.grouped} is not empty: deregister its instances", field="serviceName"
-        )
-    return call.ok()
