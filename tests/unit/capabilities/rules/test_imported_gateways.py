@@ -278,7 +278,8 @@ def test_sizes_times_parameters_and_locations() -> None:
     imported = Imported(f"""{ROUTES}
 - uri: lb://a
   predicates: [Path=/a/**, "Between=1484959367789, 2099-01-01T08:00:00+08:00[Asia/Shanghai]"]
-  filters: [StripPrefix=1, RewriteLocationResponseHeader, {{name: RequestSize, args: {{maxSize: 2KB}}}}]
+  filters: [StripPrefix=1, RewriteLocationResponseHeader,
+    {{name: RequestSize, args: {{maxSize: 2KB}}}}]
 - {{uri: "lb://b", predicates: ["Path=/b/{{id}},false"], filters: ["AddRequestParameter=n,{{id}}"]}}
 - {{uri: "lb://c", predicates: ["After=2099-01-01T00:00:00Z"]}}
 """)

@@ -95,8 +95,8 @@ def _add_routes(
 ) -> None:
     conversion, groups = writer.conversion, dict[str, list[ForeignFields]]()
     for _, fields in routes:
-        if fields.flag("enabled", default=True) and (group := _weight_of(fields)[0]):
-            groups.setdefault(group, []).append(fields)
+        if fields.flag("enabled", default=True) and (label := _weight_of(fields)[0]):
+            groups.setdefault(label, []).append(fields)
     for name, fields in routes:
         group = groups.get(_weight_of(fields)[0], [fields])
         is_alike = all(_apart_from_target(each) == _apart_from_target(fields) for each in group)
