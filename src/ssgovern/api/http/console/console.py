@@ -26,6 +26,7 @@ from ssgovern.api.http.console import (
     assets,
     client_views,
     event_views,
+    namespaces,
     service_frame,
     views,
 )
@@ -91,6 +92,8 @@ _HEADERS = {
 }
 _CONSOLE_HEADER = "x-ss-govern-console"
 _MENU = ("cluster", "sessions", "events", "audit", "access")
+_KEPT_BY_PICKER = ("q", "text", "sort", "attention", "kind", "range", "until", "from", "to", "zone")
+"""The parameters that still make sense in another namespace."""
 _RECENT = 8
 _OVERVIEW_WAIT_MS = 1_000
 """Longer than for other pages, because the headline depends on the capabilities' queries."""
@@ -190,14 +193,14 @@ class Console:
         site.page(
             _HOME, Page("overview", self._overview, self._of_overview, wait_ms=_OVERVIEW_WAIT_MS)
         )
-        site.page("/services", Page("services", self._services, self._listing))
+        site.page("/services", Page("services", self._services, search, namespaces="any"))
         site.page(
             "/services/{namespace}/{group}/{service}",
             Page("service", self._service, self._of_service, tab="instances"),
         )
         site.page("/cluster", Page("cluster", self._cluster, self._of_cluster))
         site.page("/sessions", Page("sessions", self._sessions, search))
-        site.page("/events", Page("events", self._events, self._of_events))
+        site.page("/events", Page("events", self._events, self._of_events, namespaces="any"))
         site.page("/audit", Page("audit", self._audit, self._of_audit))
         site.page("/access", Page("access", self._access, search))
 
@@ -235,9 +238,7 @@ class Console:
                 raise RefusedError(error, detail=renderer.fault(error)) from error
             response = self._failed(call, error)
         if call.query.get("lang") in LANGUAGES and not is_live:
-            response.set_cookie(
-                LANGUAGE_COOKIE, call.query["lang"], max_age=31_536_000, path="/", samesite="lax"
-            )
+            _remember(response, LANGUAGE_COOKIE, call.query["lang"])
         for name, value in _HEADERS.items():
             response.headers.setdefault(name, value)
         await response(scope, receive, send)
@@ -275,11 +276,14 @@ class Console:
 
     async def _page(self, page: Page, call: ConsoleCall) -> Response:
         await self._summary.collect(self._wall_ms(), limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
-        hurried = call._replace(queries=self._queries.within(page.wait_ms / 1000.0))
-        view = await service_frame.view_of(self._site, page, hurried)
+        call = call._replace(queries=self._queries.within(page.wait_ms / 1000.0))
+        is_named = "ns" in call.query
+        call, chosen = await self._in_namespace(page, call)
+        view = await service_frame.view_of(self._site, page, call)
         of_service = service_frame.frame_of(self._site, page, call)
-        # Another tab can change the cookie, so the stream names the page's language.
-        query = {**call.query, "lang": call.renderer.language}
+        is_list = bool(chosen) and not (of_service or call.names)
+        # Another tab can change the cookies, so the stream names the language and the namespace.
+        query = {**call.query, "lang": call.renderer.language} | ({"ns": chosen} if chosen else {})
         address = f"/live{call.path}?"
         token = self.streams.remember(view)
         text = call.renderer.page(
@@ -289,9 +293,35 @@ class Console:
             live=address + urlencode({**query, "token": token}),
             **self._frame(call, page.template, "services" if of_service else page.menu),
             of_service=of_service,
+            chosen=chosen,
+            picker=await self._picker(page, call, chosen) if is_list else "",
             **page.also(call),
         )
-        return html(text)
+        response = html(text)
+        name = call.names.get("namespace") or chosen
+        if name == namespaces.ALL or (name and namespaces.has_right_in(call.who, name)):
+            kept = await self._site.namespaces.remembered(call)
+            kept = kept.after_visit(name, is_choice=is_list and is_named)
+            _remember(response, namespaces.COOKIE, kept.cookie)
+        return response
+
+    async def _in_namespace(self, page: Page, call: ConsoleCall) -> tuple[ConsoleCall, str]:
+        """Put the chosen namespace into a call's parameters; also return it, or `ALL`."""
+        if not page.namespaces or "namespace" in call.names:
+            return call, ""
+        query = {name: value for name, value in call.query.items() if name != "ns"}
+        choice = await self._site.namespaces.chosen(call)
+        if choice.is_all and page.namespaces == "any":
+            return call._replace(query=query), namespaces.ALL
+        return call._replace(query={**query, "ns": choice.name}), choice.name
+
+    async def _picker(self, page: Page, call: ConsoleCall, chosen: str) -> str:
+        listed = await self._site.namespaces.listed(call, page.menu or page.template)
+        kept = {name: value for name, value in call.query.items() if name in _KEPT_BY_PICKER}
+        has_right = chosen == namespaces.ALL or namespaces.has_right_in(call.who, chosen)
+        return call.renderer.piece(
+            "namespace_picker", listed, chosen, page.namespaces == "any", kept, has_right
+        )
 
     def _whole(
         self, call: ConsoleCall, template: str, menu: str, values: dict[str, object]
@@ -323,8 +353,8 @@ class Console:
         found = self._site.pages.find(path)
         if found is None or call.method != "GET":
             raise NotFoundError(call.renderer.say("not_found_text"))
-        wanted = named(call._replace(path=path), found.names)
         page = found.by_method["GET"]
+        wanted, _ = await self._in_namespace(page, named(call._replace(path=path), found.names))
 
         async def make() -> View:
             reading.give_time(call.scope, limits.HTTP_REQUEST_MS)
@@ -378,7 +408,7 @@ class Console:
         return event_views.events(call.renderer, found, views.node_names(self._summary), wanted)
 
     def _of_events(self, call: ConsoleCall) -> dict[str, object]:
-        return self._listing(call) | {"filters": event_views.EventSelection.of(call.query)}
+        return {"filters": event_views.EventSelection.of(call.query)}
 
     async def _audit(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "admin")
@@ -395,13 +425,6 @@ class Console:
         found, uses = await call.queries.access(), await call.queries.token_uses()
         wanted, me = table_query_of(call).q, user_of(call)
         return client_views.access(call.renderer, found, uses, self._wall_ms(), wanted, me)
-
-    def _listing(self, call: ConsoleCall) -> dict[str, object]:
-        filters = table_query_of(call)
-        names = list(self._summary.within(self._reach(call)).namespaces)
-        if filters.ns and filters.ns not in names:
-            names.append(filters.ns)
-        return {"filters": filters, "namespaces": names}
 
     async def _service(self, call: ConsoleCall) -> View:
         key = key_of(call)
@@ -588,6 +611,10 @@ def _nav(*, may_read: bool) -> tuple[MenuEntry, ...]:
     first = (entry for each in extensions() for entry in each.menu_entries if may_read)
     names = ("services", *(each.menu for each in extensions() if each.menu), *_MENU)
     return (MenuEntry("overview", "/"), *first, *(MenuEntry(name, f"/{name}") for name in names))
+
+
+def _remember(response: Response, cookie: str, value: str) -> None:
+    response.set_cookie(cookie, value, max_age=31_536_000, path="/", samesite="lax")
 
 
 def _check_method(call: ConsoleCall, by_method: Mapping[str, object]) -> None:

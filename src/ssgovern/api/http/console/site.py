@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from markupsafe import Markup
 from starlette.responses import Response
@@ -12,6 +12,7 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console.calls import ConsoleCall, key_of
+from ssgovern.api.http.console.namespaces import Namespaces
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.port.routing import Routes
@@ -44,6 +45,11 @@ class Page(NamedTuple):
     """The name of the `ServiceTab` that this page is, if any."""
     service: Callable[[ConsoleCall], ServiceKey | None] = key_of
     """Returns the service whose tab is asked for; None shows the page without header and tabs."""
+    namespaces: Literal["", "one", "any"] = ""
+    """Whether the page follows the chosen namespace, and if so, whether it can show all of them.
+
+    It then finds the choice in the parameter `ns`, which is absent for all namespaces.
+    """
 
 
 class ServicePanel(NamedTuple):
@@ -79,6 +85,7 @@ class Site:
         self.backend = backend
         self.access = access
         self.summary = summary
+        self.namespaces = Namespaces(summary)
         self.whole = whole
         """Renders a static page from a template, a menu entry and template values."""
         self.pages: Routes[Page] = Routes()

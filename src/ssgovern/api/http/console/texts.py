@@ -235,6 +235,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "The first {n}: type more of the id or address to see others.",
         "仅显示前 {n} 个：请输入更完整的 id 或地址。",
     ),
+    "no_right_here": ("You have no rights in this namespace", "你在此命名空间没有任何权限"),
     "all_namespaces": ("All namespaces", "全部命名空间"),
     "only_attention": ("Only those that need attention", "仅需要关注的"),
     "name": ("Name", "名称"),

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from starlette.responses import Response
@@ -19,6 +20,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, form_of, key_of
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.capabilities.configuration.console.namespaces import with_items
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
     ItemQueries,
@@ -81,7 +83,11 @@ def add(site: Site) -> None:
     """Add the pages to a console."""
     pages = ConfigPages(site)
     item = "/config/{namespace}/{group}/{service}"
-    site.page("/config", Page("config", pages.items, pages.of_items, tab="config", service=_owner))
+    site.page(
+        "/config",
+        Page("config", pages.items, pages.of_items, tab="config", service=_owner, namespaces="one"),
+    )
+    site.namespaces.sources["config"] = partial(with_items, site)
     site.page(item, Page("config_item", pages.item, pages.of_item, menu="config"))
     site.on("GET", "/config/edit", pages.form)
     site.on("POST", f"/review{item}", pages.review)

@@ -18,6 +18,8 @@ def add(site: Site) -> None:
     def lazily(name: str) -> Callable[[ConsoleCall], Any]:
         return lambda call: getattr(import_module(f"{__package__}.pages"), name)(site, call)
 
-    site.page("/gateway", Page("gateway", lazily("overview"), lazily("of_overview")))
+    site.page(
+        "/gateway", Page("gateway", lazily("overview"), lazily("of_overview"), namespaces="one")
+    )
     site.on("GET", _ACTION, lazily("key_form"))
     site.on("POST", f"/do{_ACTION}", lazily("change_consumer"))

@@ -24,7 +24,8 @@ def add(site: Site) -> None:
     def lazily(module: str, name: str) -> Callable[[ConsoleCall], Any]:
         return lambda call: getattr(import_module(f"{__package__}.{module}"), name)(site, call)
 
-    site.page("/rules", Page("rules", lazily("pages", "listing"), lazily("pages", "of_listing")))
+    listing = lazily("pages", "listing"), lazily("pages", "of_listing")
+    site.page("/rules", Page("rules", *listing, namespaces="one"))
     service = Page(
         "rules_service",
         lazily("pages", "service"),

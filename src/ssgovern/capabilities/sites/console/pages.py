@@ -4,25 +4,20 @@ from __future__ import annotations
 
 from functools import partial
 
-from ssgovern.api.http.console.calls import ConsoleCall, table_query_of
+from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.site import Page, Site
 from ssgovern.capabilities.sites import status
 from ssgovern.errors import SsGovernError
-from ssgovern.model import DEFAULT_NAMESPACE
 
 
 def add(site: Site) -> None:
     """Add the page to a console."""
-    site.page("/sites", Page("sites", partial(_listing, site), lambda it: {"ns": _namespace(it)}))
-
-
-def _namespace(call: ConsoleCall) -> str:
-    return table_query_of(call).ns.strip() or DEFAULT_NAMESPACE
+    site.page("/sites", Page("sites", partial(_listing, site), namespaces="one"))
 
 
 async def _listing(site: Site, call: ConsoleCall) -> View:
-    namespace, renderer = _namespace(call), call.renderer
+    namespace, renderer = call.query["ns"], call.renderer
     registry = await site.backend.cluster_client.registry(namespace)
     if site.access is not None:
         site.access.check(call.who, "read", namespace, status.GROUP, "*")

@@ -137,7 +137,8 @@ class PageAddress:
 
     def to(self, page: str, **parameters: object) -> str:
         """Return the URL of another telemetry page, for the same namespace and time."""
-        namespace = "" if self.namespace == DEFAULT_NAMESPACE else self.namespace
+        is_implied = self.namespace == DEFAULT_NAMESPACE and parameters.get("service")
+        namespace = "" if is_implied else self.namespace
         group = self.text("group") if parameters.get("service") else ""
         return url(
             f"{HOME}{page}", **{"ns": namespace, "group": group, **self._time(), **parameters}

@@ -174,6 +174,7 @@ class TelemetryPage(NamedTuple):
             wait_ms=limits.TELEMETRY_PAGE_WAIT_MS,
             tab=self.service_tab,
             service=service_in,
+            namespaces="one",
         )
 
     async def _view(self, site: Site, call: ConsoleCall) -> View:
@@ -206,9 +207,8 @@ class TelemetryPage(NamedTuple):
         return await self._view_of(visit, call.renderer.piece("telemetry_fault", fault, is_slow))
 
     async def _view_of(self, visit: PageVisit, notice: Markup) -> View:
-        visit.show("namespaces", "namespaces", (await visit.collectors()).namespaces)
         sections = {**visit.sections, "notice": notice, "window": visit.time_bar()}
-        names = ("notice", "window", "namespaces", *self.sections)
+        names = ("notice", "window", *self.sections)
         return View({f"tm-{name}": wrapped(f"tm-{name}", sections.get(name, "")) for name in names})
 
 

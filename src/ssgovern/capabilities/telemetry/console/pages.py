@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.rendering import part
 from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.console import (
@@ -27,6 +29,7 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     PageAddress,
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
+from ssgovern.capabilities.telemetry.console.lookups import collector_facts
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 
 _HOUR_FIRST = ("1h", "15m", "6h", "24h", "7d")
@@ -97,10 +100,17 @@ def add(site: Site) -> None:
     for path, page in pages.items():
         site.page(f"{HOME}{path}", page.at(site))
     site.on("GET", f"{HOME}/open-trace", _open_trace)
+    site.namespaces.sources["telemetry"] = partial(_namespaces, site)
     alarms.add(site)
     beside.add(site)
     overview.add(site)
     changes.add(site)
+
+
+async def _namespaces(site: Site, call: ConsoleCall) -> dict[str, int]:
+    if not (is_granted(call, "read") or is_granted(call, "telemetry-read")):
+        return {}
+    return dict.fromkeys((await collector_facts(site, call)).namespaces, 0)
 
 
 async def _fill_collectors(visit: PageVisit) -> None:

@@ -16,14 +16,16 @@ from ssgovern.capabilities.transactions.console.texts import problem_text
 from ssgovern.capabilities.transactions.ids import READ, SETTLE
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.errors import NotFoundError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
 _ONE = "/transactions/{namespace}/{transaction}"
 
 
 def add(site: Site) -> None:
     """Add the pages to a console."""
-    site.page("/transactions", Page("transactions", partial(_listing, site), _filters))
+    site.page(
+        "/transactions", Page("transactions", partial(_listing, site), _filters, namespaces="one")
+    )
     one = Page("transactions_one", partial(_one, site), _names, menu="transactions")
     site.page(_ONE, one)
     site.on("POST", f"/do{_ONE}/{{action}}", partial(_intervene, site))
@@ -46,7 +48,7 @@ def _traces_url(namespace: str, transaction_id: str, trace_id: str) -> str:
 
 
 def _namespace(call: ConsoleCall) -> str:
-    return call.names.get("namespace") or table_query_of(call).ns.strip() or DEFAULT_NAMESPACE
+    return call.names.get("namespace") or call.query["ns"]
 
 
 def _filters(call: ConsoleCall) -> dict[str, object]:

@@ -2,6 +2,7 @@
 // and removed from the page when the dialog closes.
 (() => {
   "use strict";
+  document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
   const sheet = document.getElementById("sheet");
   const keep = document.getElementById("keep-it");
   let opener = "";

@@ -9,7 +9,6 @@
   // The reading that is shown: its plot, row and time, and the pointer's x if the pointer chose it.
   let reading = null;
 
-  document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
 
   // --- the topology
   function fitting() {
