@@ -256,7 +256,7 @@ def test_machines_and_runtimes_are_paged_apart(
     monkeypatch.setattr(limits, "CONSOLE_PAGE", 2)
     page = Visitor(stores).page("/machines?skip=2")
     assert re.findall(r"\d.\d of \d(?=<)", page) == ["3\N{EN DASH}4 of 5"]
-    assert "/telemetry/machines?skip=4#tm-runtimes" in page
+    assert "/telemetry/machines?ns=default&amp;skip=4#tm-runtimes" in page
     assert "host-1" in page.partition('id="tm-runtimes"')[0]
 
 
