@@ -1,4 +1,4 @@
-"""Install VictoriaLogs, and OpenTelemetry and gRPC for other languages, in .compat/."""
+"""Install VictoriaLogs, and OpenTelemetry, gRPC and HTTP for other languages, in .compat/."""
 
 from __future__ import annotations
 
@@ -27,6 +27,12 @@ _GO = " ".join(
     )
 )
 _XDS = "google.golang.org/grpc/xds@v1.83.2"
+_APACHE = (
+    "org.apache.httpcomponents.client5:httpclient5:5.4.4",
+    "org.apache.httpcomponents.core5:httpcore5:5.3.4",
+    "org.apache.httpcomponents.core5:httpcore5-h2:5.3.4",
+    "org.slf4j:slf4j-api:1.7.36",
+)
 _COMMANDS = {
     "victorialogs": (
         "go",
@@ -43,6 +49,12 @@ _COMMANDS = {
     "java-xds": (
         "mvn",
         f"cp '{SENDERS}/pom.xml' . && mvn -q -B dependency:copy-dependencies -DoutputDirectory=.",
+    ),
+    "apache": (
+        "mvn",
+        " && ".join(
+            f"mvn -q -B dependency:copy -Dartifact={each} -DoutputDirectory=." for each in _APACHE
+        ),
     ),
 }
 """The tool that each installation needs, and its command."""

@@ -19,14 +19,13 @@ from proxies import Command, Site, get, running_site
 
 import ssgovern.blocking
 
-pytestmark = pytest.mark.skipif(
-    not all(map(is_installed, ("go", "java", "go-xds", "java-xds"))),
-    reason="a sender is not installed",
-)
-
 _JAVA = ("java", "-XX:TieredStopAtLevel=1")
 _LANE = "{kind: lane, name: gray, enter: [{at: gateway, match: {headers: {x-tenant: acme}}}]}"
 _SPLIT = "[{{to: {{version: v1}}, weight: {}}}, {{to: {{version: v2}}, weight: {}}}]"
+
+
+def needs(*tools: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(not all(map(is_installed, tools)), reason="a sender is not installed")
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +43,7 @@ def built(site: Site, source: str, tools: str) -> tuple[object, ...]:
         build = ["go", "build", "-o", site.path / name, SENDERS / source]
         subprocess.run(build, cwd=TOOLS / tools, check=True)
         return (site.path / name,)
-    libraries = f"{site.path}:{TOOLS}/java-xds/*"
+    libraries = f"{site.path}:{TOOLS}/{'java-xds' if tools == 'java' else tools}/*"
     subprocess.run(["javac", "-cp", libraries, "-d", site.path, SENDERS / source], check=True)
     agent = [f"-javaagent:{TOOLS}/java/opentelemetry-javaagent.jar"] * (tools == "java")
     return (*_JAVA, *agent, "-cp", libraries, name)
@@ -54,6 +53,7 @@ def run(site: Site, service: str, port: int, options: str, *command: object) -> 
     return site.start("run", service, "--port", port, *options.split(), "--", *command)
 
 
+@needs("go", "java", "java-xds")
 def test_one_lane_travels_through_the_gateway_java_go_and_python(site: Site) -> None:
     """The gateway puts a tenant into the lane, and OpenTelemetry carries it from hop to hop."""
     java, go = built(site, "Hop.java", "java"), built(site, "hop.go", "go")
@@ -75,6 +75,20 @@ def test_one_lane_travels_through_the_gateway_java_go_and_python(site: Site) -> 
         assert get(port, baggage="ssg.lane=gray") == (200, "base base base")
 
 
+@needs("apache")
+def test_apache_httpclient_calls_a_service(site: Site) -> None:
+    """`useSystemProperties()` is enough, though version 5.4 asks for an upgrade to TLS."""
+    (folder := site.path / "prices").mkdir()
+    (folder / "index.html").write_text("17")
+    prices, shop = free_port(), free_port()
+    python = (sys.executable, "-m", "http.server", "-b", "127.0.0.1", "-d", folder, prices)
+    run(site, "prices", prices, "", *python).says("takes calls")
+    apache = built(site, "Apache.java", "apache")
+    caller = run(site, "shop", shop, "--proxy", *apache, shop, "http://prices/").says("takes calls")
+    assert get(shop) == (200, "17"), caller.said()
+    caller.end()
+
+
 @pytest.fixture
 def stock(site: Site) -> Iterator[None]:
     """A gRPC service whose two instances answer with their versions."""
@@ -92,6 +106,7 @@ def stock(site: Site) -> Iterator[None]:
         yield
 
 
+@needs("go-xds", "java-xds")
 @pytest.mark.usefixtures("stock")
 @pytest.mark.parametrize(("source", "tools"), [("dial.go", "go-xds"), ("Dial.java", "java-xds")])
 def test_grpc_follows_a_split(site: Site, source: str, tools: str) -> None:
