@@ -27,7 +27,7 @@ def serve(folder: Path, service: str, version: str) -> None:
         def do_GET(self) -> None:
             mode = folder / f"{service}.{version}"
             how = mode.read_text() if mode.exists() else config.value["mode"]
-            time.sleep(0.25 if how == "slow" else 0)
+            time.sleep(0.6 if how == "slow" else 0)
             self.send_response_only(500 if how == "fails" else 200)
             self.send_header("content-length", "0")
             self.end_headers()
