@@ -8,7 +8,7 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -18,7 +18,16 @@ from benchmarks.bench import OURS, Bench, Case
 from benchmarks.cases import node
 from benchmarks.contender import HOST, free_port, running
 from benchmarks.cpu import resident_bytes, scheduled_s
-from benchmarks.peers.gateways import ENVOY, GATEWAYS, KEY, RATE, SPRING, Launch, nginx_with
+from benchmarks.peers.gateways import (
+    ENVOY,
+    GATEWAYS,
+    KEY,
+    RATE,
+    SPRING,
+    Launch,
+    envoy_by_hand,
+    nginx_with,
+)
 from benchmarks.report import Figure, NotMeasured, Result, Unit
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.consumers import digest_of
@@ -129,6 +138,40 @@ def _median(values: Sequence[float], unit: Unit = "s") -> Figure:
     return Figure(statistics.median(values), unit, min(values), max(values))
 
 
+async def _in_turn(
+    bench: Bench, gateways: Mapping[str, _Gateway]
+) -> tuple[dict[str, Figure], dict[str, Figure]]:
+    """Return each gateway's requests a second, and its processor time for one."""
+    runs: dict[str, list[tuple[float, float]]] = {name: [] for name in gateways}
+    for name in [*gateways] * bench.rounds:
+        await _until_idle([pid for each in gateways.values() for pid in each.pids])
+        runs[name].append(await _load(gateways[name], min(bench.timing.measure_s, 4.0)))
+    rates = {name: _median([rate for rate, _ in each], "/s") for name, each in runs.items()}
+    return rates, {name: _median([cost for _, cost in each]) for name, each in runs.items()}
+
+
+async def plain_throughput(bench: Bench) -> list[Result]:
+    """Load ours and Envoy in turn with one entry that has neither a key nor a limit."""
+    what = "gateway: one plain route"
+    if missing := _missing("wrk", "nginx"):
+        return [Result(what, {OURS: missing})]
+    async with contextlib.AsyncExitStack() as stack:
+        registry = await (site := _Site(bench, stack)).start()
+        await registry.register("orders", host=HOST, port=site.ports[0])
+        await RuleStore(registry).publish(check_text(_RULES[0].replace(", auth: keys", "")))
+        launch = envoy_by_hand(port := free_port(), site.ports[0], is_plain=True)
+        gateways = {OURS: await site.launch_ours("/api/")}
+        gateways[ENVOY] = await site.launch(ENVOY, launch, port, "/api/")
+        for each in gateways.values():
+            await _load(each, bench.timing.warm_up_s)
+        rates, costs = await _in_turn(bench, gateways)
+    is_met = rates[OURS].value >= 0.8 * rates[ENVOY].value
+    return [
+        Result(what, {**rates}, f"80 % of {ENVOY}", is_met),
+        Result("gateway: processor time for one plain request", {**costs}),
+    ]
+
+
 async def throughput(bench: Bench) -> list[Result]:
     """Load each gateway in turn, in each round, with one worker on the server's core."""
     what = "gateway: a route, a limit and a key"
@@ -151,12 +194,7 @@ async def throughput(bench: Bench) -> list[Result]:
         for name, each in gateways.items():
             is_slow = name == SPRING and not bench.quick
             await _load(each, _JVM_WARM_UP_S if is_slow else bench.timing.warm_up_s)
-        runs: dict[str, list[tuple[float, float]]] = {name: [] for name in gateways}
-        for name in [*gateways] * bench.rounds:
-            await _until_idle([pid for each in gateways.values() for pid in each.pids])
-            runs[name].append(await _load(gateways[name], min(bench.timing.measure_s, 4.0)))
-    rates = {name: _median([rate for rate, _ in each], "/s") for name, each in runs.items()}
-    costs = {name: _median([cost for _, cost in each]) for name, each in runs.items()}
+        rates, costs = await _in_turn(bench, gateways)
     notes = [
         "32 connections; the service is nginx, on the core of wrk",
         "only ours keeps a digest of the key, counts by route and entry, and traces",
@@ -265,4 +303,8 @@ async def changes(bench: Bench) -> list[Result]:
     ]
 
 
-CASES: tuple[Case, ...] = (Case("gateway", throughput), Case("gateway-changes", changes))
+CASES: tuple[Case, ...] = (
+    Case("gateway", throughput),
+    Case("gateway-plain", plain_throughput),
+    Case("gateway-changes", changes),
+)

@@ -56,7 +56,9 @@ def _nginx(port: int, upstream: int) -> Launch:
         }} }}""")
 
 
-def _envoy(port: int, upstream: int) -> Launch:
+def envoy_by_hand(port: int, upstream: int, *, is_plain: bool = False) -> Launch:
+    """Return Envoy with one route; if `is_plain`, without the key and the limit."""
+
     def at(number: int) -> object:
         return {"socket_address": {"address": "127.0.0.1", "port_value": number}}
 
@@ -87,7 +89,7 @@ def _envoy(port: int, upstream: int) -> Launch:
                 filter_enforced=always,
             ),
             step("http.router.v3.Router"),
-        ],
+        ][-1 if is_plain else 0 :],
     )
     members = [{"lb_endpoints": [{"endpoint": {"address": at(upstream)}}]}]
     resources = {
@@ -142,7 +144,7 @@ def _spring(port: int, upstream: int) -> Launch:
 
 ENVOY, SPRING = "Envoy by hand", "Spring Cloud Gateway"
 GATEWAYS: Mapping[str, Callable[[int, int], Launch]] = {
-    ENVOY: _envoy,
+    ENVOY: envoy_by_hand,
     "nginx": _nginx,
     "Traefik": _traefik,
     SPRING: _spring,

@@ -4,13 +4,14 @@ Envoy routes a request twice. The first route is an entry's, which enables the f
 the request, and whose own action is a refusal. `entry.lua` then names the virtual host of the
 entry's service, so the callee's rules see the request as the callee will.
 
-Invariant: no route of an entry leads to an instance.
+Invariant: no route of a guarded entry leads to an instance. `direct.py` has those of open ones.
 """
 
 from __future__ import annotations
 
 import re
 from base64 import b64encode
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -25,9 +26,10 @@ from ssgovern.capabilities.proxy.compiling.model import (
     CompiledGuard,
     CompiledService,
     Resource,
+    digest,
     extension,
 )
-from ssgovern.capabilities.proxy.entries import admitting, forwarding
+from ssgovern.capabilities.proxy.entries import admitting, direct, forwarding
 from ssgovern.capabilities.proxy.entries.credentials import Credentials
 from ssgovern.capabilities.proxy.entries.listeners import (
     HOST_HEADER,
@@ -98,6 +100,9 @@ def compile_gateway(
         for entry, rival in meaning.odd_path_entries(entries)
         if rival
     )
+    # The script finds the client behind proxies, and the gateway's own limits read its results.
+    if not (options.trusted_proxies or guard.table["typed_per_filter_config"]):
+        _add_direct_routes(compiled, tried, callees)
     named = {forwarding.callee_of(each) for entry in rules.entries for each in entry.branches}
     forwarded = sorted(named & callees.keys())
     table = {
@@ -139,6 +144,26 @@ def compile_gateway(
     )
 
 
+def _add_direct_routes(
+    compiled: dict[int, _EntryRoutes],
+    tried: Mapping[str, Sequence[EntryRule]],
+    callees: Mapping[str, CompiledService],
+) -> None:
+    """Put routes without the script before those of the first entries that can have them."""
+    entries = {id(each): each for entries in tried.values() for each in entries}
+    copies = Counter(id(each) for entries in tried.values() for each in entries)
+    room = direct.ROUTES_MAX
+    for key, entry in entries.items():
+        own = [each for each in compiled[key].routes if "metadata" in each]
+        if own and entry.forward:
+            routes = list(direct.direct_routes(entry, own, callees[entry.forward]))
+            if (room := room - len(routes) * copies[key]) < 0:
+                return
+            before = compiled[key].routes
+            at = before.index(own[0])
+            compiled[key] = compiled[key]._replace(routes=[*before[:at], *routes, *before[at:]])
+
+
 def _host(
     host: str, entries: Sequence[EntryRule], rules: RuleSet, compiled: Mapping[int, _EntryRoutes]
 ) -> Resource:
@@ -158,7 +183,8 @@ def _host(
             waiting, before = [], guard
         routes += compiled[id(entry)].routes
         waiting += compiled[id(entry)].lookalikes
-    return {"name": f"entries {host}", "domains": [host], "routes": routes}
+    # The name is part of those of its routes' statistics, and no service's host has a dot.
+    return {"name": f"entries.{digest(host)}", "domains": [host], "routes": routes}
 
 
 def _ambiguous_routes(

@@ -70,13 +70,18 @@ def routes_by_cluster(grown: Mapping[str, Responses]) -> dict[str, dict[str, Res
     found: dict[str, dict[str, Responses]] = {}
     for cluster, prefix, responses in _routes(grown):
         if responses.classes or responses.retried:
-            found.setdefault(cluster, {})[prefix] = responses
+            # A gateway's direct routes share a prefix with the service's own.
+            total = found.setdefault(cluster, {}).setdefault(prefix, Responses())
+            total.classes += responses.classes
+            total.cells += responses.cells
+            total.retried += responses.retried
+            total.sent += responses.sent
     return found
 
 
 def _routes(grown: Mapping[str, Responses]) -> Iterator[tuple[str, str, Responses]]:
     for group, responses in grown.items():
-        _, is_route, prefix = group.partition(".route.")
+        _, is_route, prefix = group.partition(".vcluster.")[0].partition(".route.")
         if is_route:
             yield prefix.rpartition("_")[0], prefix, responses
 
