@@ -144,6 +144,21 @@ def test_a_query_may_be_written_as_it_is_sent(gateway: Gateway, written: str, se
         assert (gateway.status(f"/?{query}"), bool(explained.service)) == (status, status == 200)
 
 
+@pytest.mark.parametrize("name", ["host", "x-forwarded-host"])
+def test_a_host_header_has_its_port(gateway: Gateway, name: str) -> None:
+    """`explain` once left it out, unlike Envoy."""
+    documents = documents_of(f"{HEAD}- {{match: {{headers: {{{name}: 'a:81'}}}}, forward: orders}}")
+    assert gateway.load(documents) == []
+    for host, status in (("a:81", 200), ("a", 404)):
+        explained = explain_entry(
+            rules_for("gateway", documents, 0), "gateway", host, request_from()
+        )
+        assert (gateway.call("/", {"host": host})[0], bool(explained.service)) == (
+            status,
+            status == 200,
+        )
+
+
 def test_an_encoded_prefix_is_stripped_in_either_case(gateway: Gateway) -> None:
     """Otherwise the entry would match, and the service would receive the prefix."""
     gateway.load(f"{HEAD}- {{match: {{path: /订/*}}, forward: orders, strip: /%E8%AE%A2}}")
@@ -184,6 +199,8 @@ def test_what_envoy_cannot_test_is_refused_or_closes_only_its_own_requests(
         ("redirect: 'https://a.test/$request_uri'", "repeat a wildcard"),
         ("forward: a, match: {path: '~/订/[0-9]+'}", "%E8%AE%A2"),
         (r"forward: a, match: {query: {a: '~.*\bb'}}", "encoded query"),
+        ("forward: a, match: {headers: {X-Real-IP: 10.0.0.1}}", "discards a client's x-real-ip"),
+        ("forward: a, match: {not: {headers: {x-request-id: '*'}}}", "discards"),
     ],
 )
 def test_a_new_entry_that_would_mean_something_else_is_refused(fields: str, hint: str) -> None:

@@ -35,10 +35,11 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
 
     Credentials are not checked: the header `ssg-consumer` stands for valid ones.
     """
+    sent = {"host": host, "x-forwarded-host": host}
     host = re.sub(r"\.?(:[0-9]+)?$", "", host.lower())
     path, tried = _normal(request.path), meaning.entries_at(host, rules.entries)
-    headers = {n: v for n, v in request.headers.items() if not n.startswith("ssg-")}
-    outside = replace(request, path=path, lane="", headers=headers | {"host": host})
+    headers = {n: v for n, v in request.headers.items() if not re.fullmatch(meaning.FORGEABLE, n)}
+    outside = replace(request, path=path, lane="", headers=headers | sent)
     if re.fullmatch(meaning.ambiguous_at(tried), path):
         tried = [
             entry
@@ -89,7 +90,7 @@ def explain_entry(rules: RuleSet, gateway: str, host: str, request: PlainRequest
     edits = entry.request_headers
     headers = {n: v for n, v in headers.items() if n not in edits.remove} | dict(edits.set)
     headers |= {n: f"{headers[n]},{v}" if n in headers else v for n, v in edits.add}
-    seen = replace(outside, path=unquote(inner), caller="", headers={"host": host} | headers)
+    seen = replace(outside, path=unquote(inner), caller="", headers=sent | headers)
     seen.parameters = parameters
     if own := [e for e in rules.limits if e.at == "callee" and compile_match(e.match)(seen)]:
         steps += limit_steps("limit", gateway, own)

@@ -17,15 +17,11 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.entries import admitting
 from ssgovern.capabilities.proxy.xds.resources import ADS
+from ssgovern.capabilities.rules.language.entries import FORGEABLE
 
 TABLE_NAME = "gateway"
 HOST_HEADER = "ssg-to"
 """Chooses the virtual host: first the request's host, then the domain of the entry's service."""
-_FORGEABLE = (
-    r"(ssg|x[-_]envoy)[-_].*|service[-_]lane|forwarded|x[-_](real[-_]ip|(original|rewrite)[-_]url)"
-    r"|x[-_]forwarded[-_](host|port|prefix|uri|method|ssl|scheme)|x(_forwarded.|-forwarded_).*"
-    r"|tx[-_]xid"
-)
 _LOGGED = {
     "time": "%START_TIME%",
     "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
@@ -167,7 +163,7 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
 def _cleaning(options: GatewayOptions) -> Resource:
     """Return the changes to a request's headers that come before all else."""
     changes: list[Resource] = [
-        {"remove_on_match": {"key_matcher": {"safe_regex": {"regex": _FORGEABLE}}}}
+        {"remove_on_match": {"key_matcher": {"safe_regex": {"regex": FORGEABLE}}}}
     ]
     added = {
         HOST_HEADER: "%REQ(:authority)%",

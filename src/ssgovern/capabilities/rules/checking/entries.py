@@ -11,7 +11,7 @@ from math import prod
 from urllib.parse import quote
 
 from ssgovern.capabilities.rules.language import raw_values, re2
-from ssgovern.capabilities.rules.language.entries import in_any_spelling
+from ssgovern.capabilities.rules.language.entries import FORGEABLE, in_any_spelling
 from ssgovern.capabilities.rules.language.model import EntryRule, Match, Patterns, matches_of
 from ssgovern.capabilities.rules.language.values import RuleSyntaxError
 
@@ -35,6 +35,7 @@ def check_entry(entry: EntryRule) -> None:
             )
     try:
         for match in matches_of(entry):
+            _check_headers(match)
             _check_spelling(match)
             if any(re2.program_size(each) > _PROGRAM_MAX for each in _expressions(match)):
                 raise ValueError("its patterns are too large for Envoy: use fewer or shorter ones")
@@ -46,6 +47,15 @@ def check_entry(entry: EntryRule) -> None:
 
 def _regexes(patterns: Patterns) -> list[str]:
     return [each.removeprefix("!")[1:] for each in patterns if each.removeprefix("!")[:1] == "~"]
+
+
+def _check_headers(match: Match) -> None:
+    for name, _ in match.headers:
+        if name != "x-forwarded-host" and re.fullmatch(f"{FORGEABLE}|x-request-id", name):
+            raise ValueError(
+                f"the gateway discards a client's {name} before it chooses an entry: test "
+                "another header, or limit addresses with 'allow'"
+            )
 
 
 def _check_spelling(match: Match) -> None:

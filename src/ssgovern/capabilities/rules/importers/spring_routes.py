@@ -218,10 +218,6 @@ class RouteReader:
             pattern = exactly(expression) if is_text else f"~{expression}" if expression else "*"
             place = {"Header": "headers", "Query": "query", "Cookie": "cookies"}[name]
             put_condition(self.route.match, (place, arguments.text(keys[0])), pattern)
-            if (name, arguments.text(keys[0]).lower()) == ("Header", "x-request-id"):
-                self._conversion.note(
-                    "the gateway replaces a client's x-request-id before matching"
-                )
             if expression:
                 tested = "a header's values as one text" if name == "Header" else "only the first"
                 self._conversion.remark(f"of several values, {name} now tests {tested}")

@@ -38,6 +38,12 @@ _IN_EXPRESSION = re.compile(r"((?:%[0-9a-fA-F]{2})+|\\\+)|\\.|\[\^?\]?(?:\\.|[^\
 _NEVER_ENCODED = "!$%&'()*+,/:;=@[]"
 NEEDLESS_ESCAPE = "%(2[dDeE]|3[0-9]|[46][1-9a-fA-F]|[57][0-9aA]|5[fF]|7[eE])"
 PLAIN_HOST = r"([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:[0-9]+)?"
+FORGEABLE = (
+    r"(ssg|x[-_]envoy)[-_].*|service[-_]lane|forwarded|x[-_](real[-_]ip|(original|rewrite)[-_]url)"
+    r"|x[-_]forwarded[-_](host|port|prefix|uri|method|ssl|scheme)|x(_forwarded.|-forwarded_).*"
+    r"|tx[-_]xid"
+)
+"""The headers that the gateway removes from a request before all else."""
 
 Guard = tuple[Authentication, tuple[str, ...], tuple[str, ...], str]
 OPEN: Guard = Authentication(), (), (), ""
