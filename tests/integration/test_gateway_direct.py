@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from entry_gateway import HEAD, Gateway, running_gateway
-from processes import wait_until
+from waiting import wait_until
 
 from ssgovern.capabilities.proxy.entries import direct
 
@@ -16,7 +16,8 @@ SCRIPTED = {"baggage": "ssg.lane=forged"}
 FORGED = {"ssg-entry": "a", "ssg-caller": "b", "x-forwarded-prefix": "/c", "ssg-path": "/d"}
 ENTRIES = f"""{HEAD}
 - {{match: {{path: /api/admin/*}}, forward: orders, strip: /api, auth: keys}}
-- {{match: {{path: [/api/*, /api]}}, forward: orders, strip: /api}}
+- {{match: {{path: /api/*}}, forward: orders, strip: /api}}
+- {{match: {{path: /api}}, forward: orders, strip: /api}}
 - {{name: 深, match: {{path: /a%20b/c/*}}, forward: orders, strip: /a%20b, compress: true}}
 - {{match: {{path: /one/x}}, forward: orders, strip: /one, cors: {{origins: '*'}}}}
 - {{match: {{path: /open/*}}, forward: orders}}
@@ -74,7 +75,7 @@ def test_the_log_is_the_same_either_way(gateway: Gateway, path: str, status: int
     [
         (
             "kind: switch, service: orders,"
-            " rules: [{name: s, match: {path: /a}, answer: {status: 429}}]"
+            " rules: [{name: s, 'on': true, match: {path: /a}, answer: {status: 429}}]"
         ),
         "kind: limit, service: orders, rules: [{at: gateway, match: {path: /a}, concurrency: 0}]",
         "kind: limit, service: gateway, rules: [{match: {path: /a}, concurrency: 0}]",
@@ -84,6 +85,14 @@ def test_a_rule_that_reads_the_request_brings_the_script_back(gateway: Gateway, 
     """It must see the stripped path."""
     gateway.load(f"{ENTRIES}\n---\n{{{rule}}}")
     assert (gateway.status("/api/a"), gateway.status("/api/b")) == (429, 200)
+
+
+def test_a_callees_rule_on_the_query_does_not_replace_the_entrys(gateway: Gateway) -> None:
+    """Both would use the same field of one route."""
+    gateway.load(f"""{HEAD}- {{match: {{query: {{a: "*"}}}}, forward: orders}}
+---
+{{kind: call, service: orders, rules: [{{match: {{query: {{b: "*"}}}}, timeout: 1m}}]}}""")
+    assert [gateway.status(each) for each in ("/?a=1", "/?b=1", "/?a=1&b=1")] == [200, 404, 200]
 
 
 def test_many_entries_and_hosts_do_not_multiply_the_routes(gateway: Gateway) -> None:

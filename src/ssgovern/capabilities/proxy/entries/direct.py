@@ -45,11 +45,10 @@ def direct_routes(
                 continue
             stripped["prefix_rewrite"] = start.removeprefix(entry.strip)
         for route in host["routes"]:
-            inner = {name: each for name, each in route["match"].items() if name != "prefix"}
-            tests = [*match["headers"], *inner["headers"], _NO_BAGGAGE]
+            tests = [*match["headers"], *route["match"]["headers"], _NO_BAGGAGE]
             yield {
                 "name": entry.id,
-                "match": match | inner | {"headers": tests},
+                "match": match | {"headers": tests},
                 "route": route["route"] | stripped,
                 # One group of statistics stands for the service's route and the entry's cluster.
                 "stat_prefix": f"{route['stat_prefix']}.vcluster.{digest(entry.id)}",
@@ -74,5 +73,6 @@ def _is_blind_to_script(route: Resource) -> bool:
     return (
         route.keys() <= _ROUTE_FIELDS
         and route["route"].keys() <= _ACTION_FIELDS
+        and route["match"] | {"headers": []} == {"prefix": "", "headers": []}
         and all(each["name"] in _UNCHANGED_HEADERS for each in route["match"]["headers"])
     )
