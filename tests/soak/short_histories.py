@@ -8,7 +8,6 @@ import sys
 
 from ssgovern import limits
 from ssgovern.capabilities.consul import limits as consul_limits
-from ssgovern.capabilities.transactions import limits as transaction_limits
 
 SHORTENED = {
     limits: {
@@ -24,7 +23,6 @@ SHORTENED = {
         "METADATA_SEGMENT_BYTES": 128 << 10,
     },
     consul_limits: {"CONSUL_ENTRIES_CACHED": 64, "CONSUL_REMOVED_KEPT": 256},
-    transaction_limits: {"ID_KEPT_MS": 300_000},
 }
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ TELEMETRY_BYTES = 64 << 20
 _SHORT_RETENTION = (
     *("--storage-segment-bytes", str(1 << 20), "--config-versions-kept", "5"),
     *("--storage-wal-bytes-before-snapshot", str(2 << 20)),
+    *("--transactions-ids-kept-days", "0.0035"),
 )
 
 
