@@ -74,7 +74,9 @@ def _metavar(key: ConfigKey) -> str:
         return "PATH"
     if key.allowed.startswith('"'):
         return "|".join(re.findall(r'"([^"]+)"', key.allowed))
-    return {int: "N", float: "SHARE"}.get(key.kind, "TEXT")
+    if key.name.endswith("share"):
+        return "SHARE"
+    return "N" if key.kind in (int, float) else "TEXT"
 
 
 @click.command(epilog=_HELP)
