@@ -1,4 +1,4 @@
-"""ss-govern: a service registry that is both sharded and durable. This package is its client.
+"""ss-govern: a service-governance platform. This package is its client.
 
     async with ssgovern.connect("127.0.0.1:7420", namespace="prod") as registry:
         await registry.register("orders", port=8080)

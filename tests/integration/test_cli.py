@@ -527,3 +527,47 @@ def test_the_demonstration_empties_only_what_it_made(tmp_path: Path) -> None:
     assert done.returncode == 2
     assert "choose another --data-dir" in done.stderr
     assert (tmp_path / "mine").read_text() == "x"
+
+
+def test_shared_options_may_come_first_and_services_has_list(
+    node: Node, start: Callable[..., Running]
+) -> None:
+    """`services list` once printed no service, because it took the word for a prefix."""
+    for name in ("orders", "listings"):
+        registered(start, node, name, "-p", "8080")
+
+    def names(*words: str) -> list[str]:
+        done = run("-s", node.address, "--json", "services", *words)
+        return [each["service"] for each in json.loads(done.stdout)["services"]]
+
+    assert names("list") == names() == ["listings", "orders"]
+    assert names("list", "list") == names("lis") == ["listings"]
+    listed = run(f"--server={node.address}", "rollout", "-nprod", "list")
+    assert (listed.returncode, listed.stderr) == (0, "no rollout in the last day\n")
+
+
+def test_a_shell_completes_services_and_items(
+    node: Node, start: Callable[..., Running], tmp_path: Path
+) -> None:
+    """Names that the shell would interpret are not offered, nor any if no node answers."""
+    for name in ("orders", "or$(der)", "pay"):
+        registered(start, node, name, "-p", "8080", "-n", "prod")
+    (tmp_path / "orders.yaml").write_text("a: 1")
+    assert node.run("config", "publish", str(tmp_path / "orders.yaml")).returncode == 0
+
+    def completed(line: str) -> list[str]:
+        asked = {"COMP_WORDS": f"ss-govern {line}", "COMP_CWORD": str(len(line.split()))}
+        code = "from ssgovern.cli.app import app; app(prog_name='ss-govern')"
+        done = subprocess.run(
+            [sys.executable, "-c", code],
+            env=environment() | asked | {"_SS_GOVERN_COMPLETE": "bash_complete"},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        return [each.removeprefix("plain,") for each in done.stdout.split()]
+
+    assert completed("roll") == ["rollout"]
+    assert completed(f"-s {node.address} rollout start -n prod or") == ["orders"]
+    assert completed(f"config get -s {node.address} or") == ["orders.yaml"]
+    assert completed("get -s 127.0.0.1:1 or") == []

@@ -17,8 +17,10 @@ from functools import cache
 from typing import Any, NoReturn
 
 import click
+from click.shell_completion import CompletionItem
 
 from ssgovern.capability import as_component, capabilities
+from ssgovern.cli.early_options import moved_behind_command
 from ssgovern.cli.exits import (
     EXIT_FAILED,
     EXIT_INTERRUPTED,
@@ -27,15 +29,14 @@ from ssgovern.cli.exits import (
     EXIT_USAGE,
 )
 from ssgovern.cli.output import print_json
+from ssgovern.cli.overview import EXAMPLES, under_headings
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.version import __version__
 
 _FIRST_COMMANDS = {
     "server": ("ssgovern.cli.server:server", "Run a node."),
-    "demo": (
-        "ssgovern.cli.demo.command:demo",
-        "Run a one-minute demonstration with real processes.",
-    ),
+    "demo": ("ssgovern.cli.demo.command:demo", "Run a demonstration with real processes."),
+    "help": ("ssgovern.cli.help:help_", "Show a command's help, or how to complete with Tab."),
 }
 _OPERATOR_COMMANDS = {
     "sessions": ("ssgovern.cli.admin.activity:sessions", "List client sessions and leases."),
@@ -87,13 +88,6 @@ Exit codes:
   130  interrupted
 """
 
-_EXAMPLES = """\b
-Try:
-  ss-govern server                          a node on 127.0.0.1:7420
-  ss-govern register orders --port 8080     in a second terminal
-  ss-govern watch orders                    in a third
-"""
-
 _NEXT = {
     ErrorCode.UNAVAILABLE: (
         "start a node with `ss-govern server`, or name one with --server or SS_GOVERN_SERVER"
@@ -138,7 +132,7 @@ class LazyGroup(click.Group):
     def list_commands(self, _ctx: click.Context) -> list[str]:
         return list(_commands())
 
-    def get_command(self, _ctx: click.Context, cmd_name: str) -> click.Command | None:
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in _commands():
             return None
         try:
@@ -151,7 +145,19 @@ class LazyGroup(click.Group):
                 " pip install 'ss-govern[server]'"
             ) from error
         assert isinstance(command, click.Command), f"{cmd_name} is not a command"
+        if ctx.resilient_parsing:
+            from ssgovern.cli.completion import complete_names
+
+            complete_names(command, cmd_name)
         return command
+
+    def shell_complete(self, _ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        # click's own would import every command, for its short help.
+        found = (each for each in _commands().items() if each[0].startswith(incomplete))
+        return [CompletionItem(name, help=text) for name, (_, text) in found]
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, moved_behind_command(ctx, args))
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -163,8 +169,10 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, _ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in _commands().items()])
+        width = max(map(len, _commands()))
+        for heading, names in under_headings(_commands()).items():
+            with formatter.section(heading):
+                formatter.write_dl([(each.ljust(width), _commands()[each][1]) for each in names])
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -237,8 +245,12 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
 @click.group(
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
-    epilog=f"{_EXAMPLES}\n\n{_EXITS_HELP}",
+    epilog=f"{EXAMPLES}\n\n{_EXITS_HELP}",
 )
 @click.version_option(__version__, "-V", "--version", message="ss-govern %(version)s")
 def app() -> None:
-    """A service registry: register instances, discover them, and watch for changes."""
+    """Service governance in one program: registry, configuration, traffic rules, gateway,
+    rollouts, transactions and telemetry.
+
+    Options such as -s HOST:PORT, -n NAMESPACE and --json may stand before or after a command.
+    """

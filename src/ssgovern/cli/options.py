@@ -80,6 +80,21 @@ def _token(given: object, file: object, server: str) -> str | None:
     return None if token_variable() else saved_token(server)
 
 
+def target_of(options: dict[str, object]) -> Target:
+    """Pop the shared options from `options` and return them."""
+    server = str(options.pop("server"))
+    return Target(
+        server=server,
+        namespace=str(options.pop("namespace")),
+        group=None if (group := options.pop("group")) is None else str(group),
+        timeout_s=float(str(options.pop("timeout"))),
+        tls=tls_of(options),
+        token=_token(options.pop("token"), options.pop("token_file"), server),
+        json=bool(options.pop("as_json")),
+        debug=bool(options.pop("debug")),
+    )
+
+
 def client_command(
     function: Callable[Concatenate[Target, P], Coroutine[object, object, int | None]],
 ) -> Callable[P, int]:
@@ -134,17 +149,7 @@ def client_command(
     @functools.wraps(function)
     def wrapped(*args: P.args, **kwargs: P.kwargs) -> int:
         options: dict[str, object] = dict(kwargs)
-        server = str(options.pop("server"))
-        target = Target(
-            server=server,
-            namespace=str(options.pop("namespace")),
-            group=None if (group := options.pop("group")) is None else str(group),
-            timeout_s=float(str(options.pop("timeout"))),
-            tls=tls_of(options),
-            token=_token(options.pop("token"), options.pop("token_file"), server),
-            json=bool(options.pop("as_json")),
-            debug=bool(options.pop("debug")),
-        )
+        target = target_of(options)
         code = asyncio.run(function(target, *args, **options))  # type: ignore[arg-type]
         return EXIT_OK if code is None else code
 

@@ -33,6 +33,12 @@ def test_help_lists_every_command_and_the_exit_codes() -> None:
     assert all(f"\n  {name} " in result.output for name in _commands())
     for code in ("0    done", "1    not", "2    wrong", "3    no server", "130  interrupted"):
         assert code in result.output
+    assert "Extensions:" not in result.output, "a built-in command has no heading"
+
+
+def test_help_is_a_command_too() -> None:
+    """It prints what `--help` does."""
+    assert run("help", "config", "get").output == run("config", "get", "--help").output
 
 
 @pytest.mark.parametrize("name", WITH_EXAMPLES)
@@ -58,6 +64,11 @@ def test_wal_inspect_shows_examples() -> None:
         (("get", "a b"), 2, "spaces, '*' and '?' are not allowed"),
         (("get", "orders", "--timeout", "0"), 2, "--timeout"),
         (("get", "orders", "-s", "host:x"), 2, "expected host, host:port or [IPv6]:port"),
+        (("-s", "http://node:7421/services", "get", "orders"), 2, "by default write node:7420"),
+        (("-s", "node", "tls", "show", "a.pem"), 2, "No such option"),
+        (("services", "a", "b"), 2, "give one prefix"),
+        (("help", "zork"), 2, "see --help for all"),
+        (("logs", "-f", "--until", "1h"), 2, "--follow has no end"),
         (("register", "orders"), 2, "Missing option '-p'"),
         (("register", "orders", "-p", "0", "--host", "h"), 2, "allowed are 1 to 65535"),
         (("register", "orders", "-p", "1", "-m", "lane"), 2, "'lane' is not key=value"),

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.alarms.commands
     import ssgovern.capabilities.telemetry.changes.commands
     import ssgovern.capabilities.telemetry.child
+    import ssgovern.capabilities.telemetry.commands.queries
     import ssgovern.capabilities.telemetry.commands.telemetry
     import ssgovern.capabilities.telemetry.console
     import ssgovern.capabilities.telemetry.http
@@ -50,6 +51,7 @@ def _describe() -> Capability[here.service.TelemetryService, here.settings.Telem
                 lambda: here.commands.telemetry.telemetry,
                 "Run a collector of calls, traces and logs; query it.",
             ),
+            "logs": (lambda: here.commands.queries.logs, "Search or follow the services' logs."),
             "alarms": (
                 lambda: here.alarms.commands.alarms,
                 "List and silence alarms; test a receiver.",

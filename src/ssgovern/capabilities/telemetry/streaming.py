@@ -151,6 +151,11 @@ def joined(kind: str, earlier: Document | None, page: Document) -> Document:
     }
 
 
+def gaps_of(answer: Document) -> list[str]:
+    """Return a line for each collector or stretch that an answer lacks."""
+    return [f"incomplete: {each['id']}: {each['reason']}" for each in answer["missing"]]
+
+
 def _is_new(result: Document, shown: OrderedDict[object, None]) -> bool:
     """Return whether a result is seen for the first time, and record it in `shown`.
 

@@ -14,6 +14,7 @@ _SERVICES_HELP = """\b
 Examples:
   ss-govern services                      all groups of the namespace
   ss-govern services pay                  those whose names start with pay
+  ss-govern services list list            those whose names start with list
   ss-govern services -n prod -g shop
   ss-govern services --json | jq '.services[] | select(.available == 0)'
 """
@@ -26,8 +27,15 @@ Exit code 1 if the service has no instance to show.
 """
 
 
+def _prefix(_ctx: click.Context, _param: click.Parameter, words: tuple[str, ...]) -> str:
+    prefixes = words[1:] if words[:1] == ("list",) else words
+    if len(prefixes) > 1:
+        raise click.UsageError(f"give one prefix, not {' and '.join(prefixes)}")
+    return "".join(prefixes)
+
+
 @click.command(epilog=_SERVICES_HELP)
-@click.argument("prefix", default="")
+@click.argument("prefix", nargs=-1, metavar="[list] [PREFIX]", callback=_prefix)
 @client_command
 async def services(target: Target, prefix: str) -> int:
     """List services that have instances, or those whose names start with PREFIX."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Sequence
 
 from ssgovern.client import arguments
@@ -13,6 +14,7 @@ __all__ = ["DEFAULT_PORT", "Address", "parse_addresses"]
 
 DEFAULT_ADDRESS = f"127.0.0.1:{DEFAULT_PORT}"
 VARIABLE = "SS_GOVERN_SERVER"
+_WEB_ADDRESS = re.compile(r"(?i)https?://(\[[^]]*\]|[^/:@]+)(:[0-9]+)?(/|$)")
 
 
 def parse_addresses(addresses: str | Sequence[str] | None) -> list[Address]:
@@ -39,4 +41,9 @@ def _parse(text: str) -> Address:
         return parse_address(text)
     except ValueError as error:
         why = str(error) or "expected host, host:port or [IPv6]:port"
+        if found := _WEB_ADDRESS.match(text):
+            why = (
+                "it is a URL, such as the console's, but clients use a node's own port: by default "
+                f"write {found[1]}:{DEFAULT_PORT}"
+            )
         raise InvalidArgumentError(f"address {text!r}: {why}", field="addresses") from None

@@ -13,9 +13,10 @@ from telemetry import NOW_MS, Stores, now_ms, report, span, spans_of
 from web import Site, in_loop
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.commands.following import followed
 from ssgovern.capabilities.telemetry.queries import QUERIES
 from ssgovern.capabilities.telemetry.streaming import Document, search_pages
-from ssgovern.errors import DeadlineExceededError, LimitExceededError
+from ssgovern.errors import DeadlineExceededError, LimitExceededError, UnavailableError
 
 HOUR_MS = 3_600_000
 
@@ -128,3 +129,36 @@ def test_the_http_api_streams_pages(
     assert [each["body"] for each in first["logs"] + second["logs"]] == ["0", "1", "2", "3"]
     for wrong in ("traces?order=slowest", "logs?limit=5", "logs?since=soon"):
         assert site.ask(f"/api/v1/telemetry/{wrong}", headers=events).status_code == 400
+
+
+def test_following_yields_each_line_once_also_if_it_arrives_late(
+    two: tuple[Stores, Stores],
+) -> None:
+    """Lines that the first answer left out stay out, and an outage loses none."""
+    stores, outages = two[0], list[Exception]()
+
+    async def ask(query: Document) -> Document:
+        if outages:
+            raise outages.pop()
+        return dict(stores.ask(QUERIES["logs"].model_validate(query)).model_dump())
+
+    async def follow() -> None:
+        log(stores, [9_000, 8_000, 7_000])
+        query = {"namespace": "default", "limit": 2}
+        rounds = followed(ask, query, await ask(query))
+
+        async def next_round() -> tuple[list[str], list[str]]:
+            lines, problems = await anext(rounds)
+            stores.now_ms += 1_000
+            return [each["body"] for each in lines], problems
+
+        assert await next_round() == (["8000", "7000"], [])
+        ages_ms = [5_000, *range(70, 0, -10)]
+        log(stores, ages_ms)
+        outages.append(UnavailableError("no node"))
+        assert await next_round() == ([], ["no node; trying again"])
+        assert await next_round() == (list(map(str, ages_ms)), [])
+        assert await next_round() == ([], [])
+        await rounds.aclose()
+
+    in_loop(follow)

@@ -267,6 +267,17 @@ async def status(target: Target, /, service: str, wait: bool, script: str) -> in
     return EXIT_OK
 
 
+@rollout.command("list")
+@client_command
+async def list_recent(target: Target) -> None:
+    """List the rollouts that run, or ended in the last day."""
+    from ssgovern.capabilities.rollouts.commands import following
+
+    async with connected(target) as registry:
+        found = await _client(registry, target, "").listed("recent")
+    following.show_list(target, found, "no rollout in the last day")
+
+
 @rollout.command()
 @click.argument("service")
 @client_command

@@ -11,11 +11,13 @@ from functools import partial
 import click
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.commands.following import followed
 from ssgovern.capabilities.telemetry.streaming import (
     SUMMARY,
     Document,
     SlicedSearch,
     check_streamable,
+    gaps_of,
     joined,
 )
 from ssgovern.cli.connection import connected
@@ -33,6 +35,11 @@ SEARCH has words, phrases and field=value, all of which must match:
   '"no stock left"'       a phrase
   order_id=7781           a field with exactly this value
   exception.type=KeyError service=stock
+"""
+_LOGS_HELP = """\b
+Examples:
+  ss-govern logs --level error --since 1h
+  ss-govern logs -f --service orders order_id=7781
 """
 _BAR_CHARS = 40
 
@@ -124,7 +131,7 @@ def _warn_if_incomplete(answer: Document) -> None:
     if answer["more"]:
         way = "use --all" if answer.get("next_until_ms") else "raise its limit"
         click.echo(f"there are more results: narrow the query or {way}", err=True)
-    _warn(_gaps(answer))
+    _warn(gaps_of(answer))
 
 
 async def _show_all(
@@ -142,14 +149,10 @@ async def _show_all(
                 continue
             show(page[kind])
             is_empty = is_empty and not page[kind]
-            _warn(each for each in _gaps(page) if each not in gaps)
-            gaps = _gaps(page)
+            _warn(each for each in gaps_of(page) if each not in gaps)
+            gaps = gaps_of(page)
     if is_empty and not target.json:
         click.echo(_NOTHING, err=True)
-
-
-def _gaps(answer: Document) -> list[str]:
-    return [f"incomplete: {each['id']}: {each['reason']}" for each in answer["missing"]]
 
 
 def _warn(lines: Iterable[str]) -> None:
@@ -274,10 +277,11 @@ async def trace(target: Target, /, **given: object) -> None:
     await _show(target, "trace", given, show)
 
 
-@click.command(epilog=_SEARCH_HELP)
+@click.command(epilog=f"{_SEARCH_HELP}\n{_LOGS_HELP}")
 @_text
 @_service
 @_level
+@click.option("-f", "--follow", is_flag=True, help="Then print new lines as they arrive.")
 @click.option(
     "-C",
     "--context",
@@ -292,21 +296,44 @@ async def trace(target: Target, /, **given: object) -> None:
 @_until
 @client_command
 async def logs(
-    target: Target, /, *, is_all: bool, histogram: bool, context: int | None, **given: object
+    target: Target,
+    /,
+    *,
+    is_all: bool,
+    histogram: bool,
+    follow: bool,
+    context: int | None,
+    **given: object,
 ) -> None:
     """Show the newest log lines that match SEARCH."""
-    if is_all + histogram + bool(context) > 1 or (histogram and given["limit"]):
+    if is_all + histogram + follow + bool(context) > 1 or (histogram and given["limit"]):
         raise click.UsageError(
-            "use only one of --all, --context and --histogram, which has no limit"
+            "use only one of --follow, --all, --context and --histogram, which has no limit"
         )
+    if follow and given["until"]:
+        raise click.UsageError("--follow has no end: leave out --until")
     if is_all:
         await _show_all(target, "logs", given, _print_logs)
+    elif follow:
+        await _follow(target, _query(target, given))
     elif histogram:
         await _show(target, SUMMARY, given, _print_histogram)
     elif context:
         await _show_in_context(target, given, context)
     else:
         await _show(target, "logs", given, lambda answer: _print_logs(answer["logs"][::-1]))
+
+
+async def _follow(target: Target, query: Document) -> None:
+    async with connected(target) as registry:
+        first = await _answer(registry, "logs", query)
+        async for lines, problems in followed(partial(_ask, registry, "logs"), query, first):
+            _warn(problems)
+            for line in lines:
+                if target.json:
+                    click.echo(json.dumps(line))
+                else:
+                    _print_logs([line])
 
 
 async def _show_in_context(target: Target, given: Mapping[str, object], lines: int) -> None:
