@@ -14,7 +14,7 @@ from typing import Any
 
 from call_cores import WALL_S, Ruled, text_of
 
-from ssgovern.capabilities.proxy.polling.rendering import service_body
+from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts
 from ssgovern.capabilities.rules.language.matching import sticky_point

@@ -22,7 +22,7 @@ from ssgovern.capabilities.configuration.native import add_changes, published, s
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.validation import validate
-from ssgovern.capabilities.proxy.polling.service import PollingService
+from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.client.capability import CapabilityClient
@@ -513,7 +513,7 @@ class Site:
             "config": self.rig.configuration,
             "telemetry": self.telemetry,
             "rollouts": self.rollouts,
-            "proxy": self.polling,
+            "polling": self.polling,
         }
 
     def not_ready(self) -> str:

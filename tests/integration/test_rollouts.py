@@ -31,7 +31,7 @@ from waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.capabilities.rollouts.steering import route_of
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 
@@ -233,7 +233,7 @@ def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Sho
     with connect() as registry:
         with connect() as objector:
             held = [
-                objector.config(route_of(idle[state]).item, model, default=model())
+                objector.config(DocumentName.of_rollout(idle[state]).item, model, default=model())
                 for state, text in objections.items()
                 for model in [objecting_to(text)]
             ]

@@ -22,7 +22,7 @@ from ssgovern.capabilities.rollouts.commands.following import RolloutClient
 from ssgovern.capabilities.rollouts.judge import Calls, Interval
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout
-from ssgovern.capabilities.rollouts.steering import route_of
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
@@ -227,7 +227,7 @@ class Story:
 
     def assert_ends_tidy(self, verdict: str) -> None:
         self.until(lambda: self.left_behind is not None and self.told)
-        keeping_out = [route_of("orders").item] * (verdict == "reverting")
+        keeping_out = [DocumentName.of_rollout("orders").item] * (verdict == "reverting")
         assert (self.left_behind, self.told) == (keeping_out, {verdict})
         assert "stopped" not in self.calls
         assert self.world.errors == []
@@ -335,7 +335,9 @@ def test_a_rolled_back_version_stays_out_through_restarts_until_admitted(
         story.strike_driver_in("rolled-back", "kill")
         story.wait(20.0)
         story.supervised = {"v2": 1}
-        story.until(lambda: story.left_behind == [route_of("orders").item, "127.0.0.2:80"])
+        story.until(
+            lambda: story.left_behind == [DocumentName.of_rollout("orders").item, "127.0.0.2:80"]
+        )
         assert story.calls_in(10.0) == {"v1"}
 
         story.commands.append(("start", PLAN | {"to": "v3"}))

@@ -22,8 +22,8 @@ _PLAIN = re.compile(r"[\w.:@/+=-]+")
 
 def complete_names(command: click.Command, top: str) -> None:
     """Give completions to the parameters that name services, and in `config` items."""
-    for each in command.commands.values() if isinstance(command, click.Group) else ():
-        complete_names(each, top)
+    for inner in command.commands.values() if isinstance(command, click.Group) else ():
+        complete_names(inner, top)
     if not any(each.name == "token_file" for each in command.params):
         return
     for each in command.params:

@@ -14,7 +14,7 @@ from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
-from ssgovern.capabilities.consul.locks import SESSION
+from ssgovern.capabilities.consul.labels import SESSION
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 

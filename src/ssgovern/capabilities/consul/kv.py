@@ -16,7 +16,6 @@ from typing import NamedTuple
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.http import JSON, Response, json_bytes
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, READ_SECRET, ItemsFor
-from ssgovern.capabilities.consul import locks
 from ssgovern.capabilities.consul.calls import (
     FALSE,
     TRUE,
@@ -30,6 +29,7 @@ from ssgovern.capabilities.consul.calls import (
     json_response,
     rejected,
 )
+from ssgovern.capabilities.consul.labels import FLAGS, LOCK_INDEX
 from ssgovern.capabilities.consul.locks import KeyState, KeyWrite
 from ssgovern.capabilities.consul.store import KeyStore, StoredKey, UnknownSessionError
 from ssgovern.capabilities.consul.transactions import WRITES, TransactionPlan, read_operations
@@ -321,9 +321,9 @@ def _encoded(keys: Iterable[StoredKey]) -> bytes:
 
 def _document(key: str, state: KeyState) -> dict[str, object]:
     return {
-        "LockIndex": state.number(locks.LOCK_INDEX),
+        "LockIndex": state.number(LOCK_INDEX),
         "Key": key,
-        "Flags": state.number(locks.FLAGS),
+        "Flags": state.number(FLAGS),
         "Value": b64encode(state.value).decode() or None,
         **({"Session": state.session} if state.session else {}),
         "CreateIndex": state.create_index if state.exists else 0,

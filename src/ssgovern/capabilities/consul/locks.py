@@ -14,11 +14,8 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.consul.entries import index_of
 from ssgovern.capabilities.consul.fields import parse_unsigned
+from ssgovern.capabilities.consul.labels import CREATE_INDEX, FLAGS, LOCK_INDEX, SESSION
 
-SESSION = "consul.session"
-FLAGS = "consul.flags"
-LOCK_INDEX = "consul.lock-index"
-CREATE_INDEX = "consul.create-index"
 _DELAY = "consul.lock-delay-ms"
 _BEHAVIOR = "consul.behavior"
 _DELAYED_UNTIL = "consul.delayed-until-ms"

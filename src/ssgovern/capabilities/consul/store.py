@@ -27,6 +27,7 @@ from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import locks, names
 from ssgovern.capabilities.consul.key_copy import KeyCopy
+from ssgovern.capabilities.consul.labels import SESSION
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite
 from ssgovern.capabilities.consul.session_rights import SessionRights
 from ssgovern.capabilities.consul.sessions import ConsulSessions, holder_of
@@ -172,7 +173,7 @@ class KeyStore:
     async def _listed(
         self, key: str, revision: int, labels: Mapping[str, str], *, values: bool
     ) -> StoredKey:
-        if await self._is_abandoned(key, labels.get(locks.SESSION, "")):
+        if await self._is_abandoned(key, labels.get(SESSION, "")):
             return await self.read(key)
         if not values:
             return StoredKey(key, KeyState(exists=True))

@@ -15,6 +15,7 @@ from ssgovern.capabilities.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.capabilities.consul import limits, locks
 from ssgovern.capabilities.consul.entries import index_of
 from ssgovern.capabilities.consul.fields import BodyFields, undecodable
+from ssgovern.capabilities.consul.labels import CREATE_INDEX
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 
@@ -166,5 +167,5 @@ def _write_of(operation: KeyOperation, holders: Mapping[str, LockHolder]) -> Key
 
 def _without_pending_index(change: KeyChange) -> KeyChange:
     """Drop the creation index of a key that an earlier operation of this transaction created."""
-    pending = locks.CREATE_INDEX, str(index_of(PENDING))
+    pending = CREATE_INDEX, str(index_of(PENDING))
     return change._replace(labels=dict(each for each in change.labels.items() if each != pending))

@@ -10,20 +10,15 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.proxy.commands.gateway
     import ssgovern.capabilities.proxy.commands.proxy
     import ssgovern.capabilities.proxy.console
-    import ssgovern.capabilities.proxy.polling.operations
-    import ssgovern.capabilities.proxy.polling.service
 
     here = ssgovern.capabilities.proxy
 else:
     here = LazyModule(__name__)
 
 
-def _describe() -> Capability[here.polling.service.PollingService, None]:
+def _describe() -> Capability[None, None]:
     return Capability(
         "proxy",
-        service=lambda: here.polling.service.PollingService,
-        run=lambda: here.polling.service.run,
-        http=lambda: here.polling.operations.OPERATIONS,
         commands={
             "gateway": (
                 lambda: here.commands.gateway.gateway,

@@ -24,6 +24,7 @@ from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Wait
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, stalled_step
 from ssgovern.capabilities.rules.lanes import LaneLabels
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.client.registry import Registry
@@ -187,7 +188,7 @@ class RolloutDriver:
         self._roster.update(instances)
         if rollout.is_alone and rollout.state in ("starting", "preparing"):
             steering.note_old_versions(rollout, instances)
-        route = await read(steering.route_of(rollout.service).item)
+        route = await read(DocumentName.of_rollout(rollout.service).item)
         is_trying = rollout.plan.config and not rollout.only_keeps_out
         return _Stored(instances, route, await read(rollout.plan.config) if is_trying else _Item())
 
@@ -283,7 +284,11 @@ class RolloutDriver:
         marks = steering.plan_marks(rollout, stored.instances)
         changes: list[_Change] = [partial(self._mark, rollout, each) for each in marks]
         for name, item, version in (
-            (steering.route_of(rollout.service).item, stored.route, self._route(rollout, stored)),
+            (
+                DocumentName.of_rollout(rollout.service).item,
+                stored.route,
+                self._route(rollout, stored),
+            ),
             (rollout.plan.config, stored.config, self._trial(rollout, stored)),
         ):
             if version is not None:
@@ -355,7 +360,7 @@ class RolloutDriver:
 
 
 def _steered_item(rollout: Rollout) -> str:
-    return rollout.plan.config or steering.route_of(rollout.service).item
+    return rollout.plan.config or DocumentName.of_rollout(rollout.service).item
 
 
 def _laggards(delivery: Delivery) -> str:

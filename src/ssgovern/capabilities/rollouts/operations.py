@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from ssgovern.capabilities.rollouts import bodies, limits, machine, starting, steering
+from ssgovern.capabilities.rollouts import bodies, limits, machine, starting
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.service import RolloutService
-from ssgovern.capabilities.rules.language.items import check_service
+from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -212,4 +212,4 @@ class RolloutOperations:
 
 
 def _item_of(key: ServiceKey, plan: RolloutPlan) -> ServiceKey:
-    return key._replace(service=plan.config or steering.route_of(key.service).item)
+    return key._replace(service=plan.config or DocumentName.of_rollout(key.service).item)

@@ -18,6 +18,7 @@ from ssgovern.capabilities.rollouts.model import (
 )
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, alarms_named
 from ssgovern.capabilities.rules.lanes import LaneLabels
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.capabilities.rules.store import RuleStore
@@ -163,7 +164,7 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
 
 
 async def _survey_callers(rollout: Rollout, registry: Registry) -> None:
-    store, name = RuleStore(registry, rollout.group), steering.route_of(rollout.service)
+    store, name = RuleStore(registry, rollout.group), DocumentName.of_rollout(rollout.service)
     if any(e.name == name and not e.is_of_rollout for e in await store.stored(rollout.service)):
         raise RevisionConflictError(f"rollouts write {name.title}: give yours another `part`")
     if rollout.is_alone:

@@ -22,7 +22,6 @@ from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.capabilities.sites.copies import site_of
@@ -37,11 +36,6 @@ _WEIGHED_PERCENT_MAX = 99.0
 def author_of(rollout: Rollout) -> str:
     """Return the author of the versions that a rollout publishes."""
     return f"{ROLLOUT_AUTHOR}{rollout.number} of {rollout.service}"
-
-
-def route_of(service: str) -> DocumentName:
-    """Return the name of the document through which a service's rollouts steer."""
-    return DocumentName(service, "route", "rollout")
 
 
 # --- instances -----------------------------------------------------------------------------

@@ -1,5 +1,7 @@
 """Reads the configuration items whose home is another site, and merges Dubbo's mappings.
 
+A mapping lists the applications of an interface, and every site writes to it.
+
 Invariant: a copied item has the label `HOME`, which later versions inherit, and an item with that
 label is never exported. So neither a copy nor a local edit of it travels on, or back to its home.
 """
@@ -11,11 +13,13 @@ from contextlib import suppress
 
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem
+from ssgovern.capabilities.consul.labels import LOCK_INDEX
 from ssgovern.capabilities.migrate.bridge import is_outage
 from ssgovern.capabilities.migrate.configuration import ItemCopier
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.capabilities.rules.java.dubbo import MAPPING_GROUP
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.sites.copies import origin_of
 from ssgovern.capabilities.sites.sides import THIS_SITE, selects
@@ -23,10 +27,6 @@ from ssgovern.capabilities.sites.status import first_names
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 
 HOME = "ssg-home"
-_MAPPINGS = "mapping"
-"""The group in which Dubbo lists the applications of each interface. Every site writes there."""
-_LOCK_INDEX = "consul.lock-index"
-"""The label of a key that a Consul client has locked at least once."""
 _REVIEW_STEPS = 10
 """Every so many steps, denied items are requested again and the selection is reviewed."""
 
@@ -34,11 +34,11 @@ _REVIEW_STEPS = 10
 def _is_exported(item: ConfigItem) -> bool:
     """Whether an item is a site's own configuration: no copy, trial, lock or rule of a rollout."""
     document = DocumentName.from_item(item.name)
-    if document and (document.kind, document.part) == ("route", "rollout"):
+    if document and document == DocumentName.of_rollout(document.service):
         # A copy would outlive the rollout, and keep this site's calls on one version.
         return False
     labels = item.version.labels
-    return HOME not in labels and _LOCK_INDEX not in labels and not item.version.audience
+    return HOME not in labels and LOCK_INDEX not in labels and not item.version.audience
 
 
 def _stamp_of(item: ConfigItem) -> tuple[int, int]:
@@ -101,8 +101,8 @@ class SiteItems:
         self._read = {key: each for key, each in self._read.items() if key in listed}
         await for_each(listed, read_one)
         found = [item for _, item in self._read.values()]
-        await for_each([each for each in found if each.group == _MAPPINGS], self._merge)
-        return [each for each in found if each.group != _MAPPINGS]
+        await for_each([each for each in found if each.group == MAPPING_GROUP], self._merge)
+        return [each for each in found if each.group != MAPPING_GROUP]
 
     async def _select(
         self, site: Configuration, wanted: NameFilter
@@ -145,7 +145,9 @@ class SiteItems:
 
     def _review_mappings(self, ours: Mapping[tuple[str, str], ConfigItem]) -> None:
         """Merge again what has changed here: a restore can lose the other site's names."""
-        stamps = {name: _stamp_of(it) for (group, name), it in ours.items() if group == _MAPPINGS}
+        stamps = {
+            name: _stamp_of(it) for (group, name), it in ours.items() if group == MAPPING_GROUP
+        }
         same = {name for name, _ in stamps.items() & self._our_mappings.items()}
         self._merged = {name: each for name, each in self._merged.items() if name in same}
         self._our_mappings = stamps
@@ -177,17 +179,17 @@ class SiteItems:
         content, version = b"", 0
         try:
             with suppress(NotFoundError):
-                found = await self._ours.get(item.name, group=_MAPPINGS)
+                found = await self._ours.get(item.name, group=MAPPING_GROUP)
                 content, version = found.content or b"", found.version
             if (merged := merged_mapping(content, item.content)) != content:
                 await self._ours.publish(
-                    item.name, merged, group=_MAPPINGS, type=item.type, if_version=version
+                    item.name, merged, group=MAPPING_GROUP, type=item.type, if_version=version
                 )
-                self._progress.item("change", _MAPPINGS, item.name, "merged", THIS_SITE)
+                self._progress.item("change", MAPPING_GROUP, item.name, "merged", THIS_SITE)
         except SsGovernError as error:
             if is_outage(error):
                 raise
-            text = f"cannot merge config {_MAPPINGS}/{item.name}: {error}"
+            text = f"cannot merge config {MAPPING_GROUP}/{item.name}: {error}"
             self._progress.problem(("merge", item.name), text)
         else:
             self._progress.solved(("merge", item.name))

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from call_vectors import text_of_vectors
 
-from ssgovern.capabilities.proxy.polling import bodies
+from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.rules.language.model import Match
 
 FILE = Path(__file__).parents[3] / "vectors" / "calls.json"

@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-from ssgovern.capabilities.consul import locks
+from ssgovern.capabilities.consul.labels import FLAGS, LOCK_INDEX
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import NameFilter
 from ssgovern.capabilities.sites.items import HOME, SiteItems
@@ -59,8 +59,8 @@ def test_rollouts_and_locks_stay_in_their_site() -> None:
     link.east.labels = {
         "@pay/ssg-rules.route.rollout.yaml": {},
         "@pay/ssg-rules.route.yaml": {},
-        "leader": {locks.LOCK_INDEX: "1"},
-        "pool": {locks.FLAGS: "1"},
+        "leader": {LOCK_INDEX: "1"},
+        "pool": {FLAGS: "1"},
     }
     assert link.read() == ["@pay/ssg-rules.route.yaml", "pool"]
 

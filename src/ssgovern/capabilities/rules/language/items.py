@@ -41,6 +41,11 @@ class DocumentName(NamedTuple):
         return cls(document.service, document.kind, document.part)
 
     @classmethod
+    def of_rollout(cls, service: str) -> DocumentName:
+        """Return the name of the document through which a service's rollouts steer."""
+        return cls(service, "route", "rollout")
+
+    @classmethod
     def from_item(cls, item: str) -> DocumentName | None:
         """Return the document that an item holds, or None if it is no rule document."""
         found = _ITEM.fullmatch(item)

@@ -32,6 +32,7 @@ from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.messages import REFRESH_MS
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
+from ssgovern.capabilities.telemetry.alarms.receiver_types import TYPES
 from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError
@@ -302,7 +303,7 @@ class AlarmEvaluator:
             return
         self._refreshed_ms, problems = now_ms, []
         for name, receiver in self._known.receivers.items():
-            if receiver.type == "alertmanager" and (events := outbox.still_open(ledger, name)):
+            if TYPES[receiver.type].is_refreshed and (events := outbox.still_open(ledger, name)):
                 result = await self._channels.send(name, events)
                 if result.verdict != "sent":
                     problems.append(f"cannot repeat the open alarms to {name!r}: {result.error}")

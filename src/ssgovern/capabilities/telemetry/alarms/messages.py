@@ -1,24 +1,18 @@
-"""Builds the request for each type of receiver, and judges its answer. Pure.
+"""Words the messages about alarms: as chat text, as JSON and as e-mail. Pure.
 
 Chat messages are plain text, so that names and hints cannot become markup or mentions.
 """
 
 from __future__ import annotations
 
-import base64
 import hashlib
-import hmac
-import json
-import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.policy import SMTP
 from typing import Any, NamedTuple
-from urllib.parse import urlencode, urlsplit
 
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice, Sendable
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
 from ssgovern.capabilities.telemetry.alarms.wording import (
     ALARMS_PATH,
@@ -31,31 +25,8 @@ from ssgovern.capabilities.telemetry.alarms.wording import (
 REFRESH_MS = 60_000
 """How often Alertmanager is sent the open alarms again."""
 _VALID_MS = 5 * REFRESH_MS
-_ALERTS_PATH = "/api/v2/alerts"
 _MARK = "[ss-govern]"
-_TEXT_BYTES_MAX = {"wecom": 2_048, "dingtalk": 8_000, "feishu": 8_000}
-_BUSY_CODES = {
-    "dingtalk": (-1, 1111, 90030, 130101, 410100, 660026),
-    "wecom": (-1, 45009, 45033),
-    "feishu": (2200, 11232, 11233, 230020, 99991400),
-}
-"""The codes with which each chat service asks for a later attempt."""
-_BUSY_WORDS = re.compile(
-    r"too (fast|many (req|mess|call))|freq|rate.?limit|over limit|busy|try again"
-    "|限流|频繁|频率|太快|繁忙",
-    re.IGNORECASE,
-)
-"""The services add codes without notice, and Feishu's 9499 also stands for a bad request."""
-_BUSY_STATUSES = (408, 429, 500, 502, 503)
 _SHOWN_CHARS_MAX = 200
-
-
-class ReceiverRequest(NamedTuple):
-    """A POST request. Its URL and headers are secret."""
-
-    url: str
-    headers: dict[str, str]
-    body: bytes
 
 
 class MessageDraft(NamedTuple):
@@ -113,58 +84,14 @@ class MessageDraft(NamedTuple):
         return found
 
 
-def request_for(draft: MessageDraft) -> ReceiverRequest:
-    """Return the request that delivers a message to any receiver but e-mail."""
-    receiver, entries, now_ms, _ = draft
-    events = [each for each in entries if isinstance(each, AlarmEvent)]
-    url, secret, now_s = urlsplit(receiver.url), receiver.secret, str(now_ms // 1000)
-    document: Any
-    if receiver.type == "webhook":
-        document = {
-            "text": "\n".join(draft.paragraphs()),
-            "events": [_document_of(draft, each) for each in events],
-            "notices": [_document_of(draft, e) for e in entries if isinstance(e, QueuedNotice)],
-        }
-    elif receiver.type == "alertmanager":
-        url = url._replace(path=url.path.rstrip("/").removesuffix(_ALERTS_PATH) + _ALERTS_PATH)
-        document = [_alert_of(draft, each) for each in events]
-    elif receiver.type == "feishu":
-        document = {"msg_type": "text", "content": {"text": _chat_text(draft)}}
-        if secret:
-            # Feishu's signature is the HMAC of an empty message, keyed by the time and the secret.
-            document |= {"timestamp": now_s, "sign": _signed(f"{now_s}\n{secret}", "")}
-    else:
-        document = {"msgtype": "text", "text": {"content": _chat_text(draft)}}
-        if secret:
-            signed = urlencode(
-                {"timestamp": now_ms, "sign": _signed(secret, f"{now_ms}\n{secret}")}
-            )
-            url = url._replace(query="&".join(filter(None, (url.query, signed))))
-    body = json.dumps(document, ensure_ascii=False).encode(errors="replace")
-    headers = {"content-type": "application/json", "user-agent": "ss-govern"}
-    if secret and receiver.type == "webhook":
-        digest = hmac.digest(secret.encode(), now_s.encode() + b"." + body, "sha256")
-        headers |= {"ssg-timestamp": now_s, "ssg-signature": f"sha256={digest.hex()}"}
-    if receiver.token:
-        headers["authorization"] = f"Bearer {receiver.token}"
-    elif receiver.user:
-        pair = base64.b64encode(f"{receiver.user}:{receiver.password}".encode()).decode()
-        headers["authorization"] = f"Basic {pair}"
-    return ReceiverRequest(url.geturl(), headers, body)
-
-
-def _signed(key: str, text: str) -> str:
-    return base64.b64encode(hmac.digest(key.encode(), text.encode(), "sha256")).decode()
-
-
 def _line(text: str) -> str:
     return "".join(each if each.isprintable() else " " for each in text)
 
 
-def _chat_text(draft: MessageDraft) -> str:
+def chat_text(draft: MessageDraft, bytes_max: int) -> str:
     """Return the entries that fit into a chat message, followed by a count of the others."""
     everything = draft.link(ALARMS_PATH) or "`ss-govern alarms history`"
-    room = _TEXT_BYTES_MAX[draft.receiver.type] - len(everything.encode()) - 50
+    room = bytes_max - len(everything.encode()) - 50
     is_brief = len("\n".join(draft.paragraphs()).encode()) >= room
     shown: list[str] = []
     for line in draft.paragraphs(is_brief=is_brief):
@@ -184,7 +111,8 @@ def _more(draft: MessageDraft, shown: int) -> str:
     return f"另有 {rest} 条" if draft.receiver.is_chinese else f"and {rest} more"
 
 
-def _document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
+def document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
+    """Return an event or a notice as a webhook receives it."""
     fields = entry.model_dump(exclude={"messages", "path"}) | {"url": draft.link_of(entry)}
     if isinstance(entry, QueuedNotice):
         return fields | {"title": draft.title(entry), "lines": draft.details(entry)}
@@ -200,7 +128,8 @@ def _document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
     return fields | {"summary": summary, "recent_changes": changes}
 
 
-def _alert_of(draft: MessageDraft, event: AlarmEvent) -> dict[str, Any]:
+def alert_of(draft: MessageDraft, event: AlarmEvent) -> dict[str, Any]:
+    """Return an event as Alertmanager receives it."""
     description = [summary_text(event, draft.receiver.is_chinese), *draft.details(event)]
     is_over = event.change in ("resolved", "ended")
     labels = {
@@ -238,38 +167,6 @@ def mail_for(draft: MessageDraft) -> bytes:
     mail["Auto-Submitted"] = "auto-generated"
     mail.set_content("\n\n".join(draft.paragraphs()), cte="quoted-printable")
     return mail.as_bytes()
-
-
-def result_of(receiver: AlarmReceiver, status: int, body: bytes) -> SendResult:
-    """Decide from an HTTP response whether a message was delivered.
-
-    The status alone is not enough, because chat services report their errors with status 200.
-    """
-    shown = shown_text(receiver, body.decode(errors="replace"))
-    error = f"status {status}: {shown}" if shown else f"status {status}"
-    if receiver.type in _BUSY_CODES:
-        code, words = _error_in(body)
-        if code in _BUSY_CODES[receiver.type] or (code and _BUSY_WORDS.search(words)):
-            return SendResult("retry", error)
-        if status // 100 == 2 and code != 0:
-            return SendResult("failed", error)
-    if status // 100 == 2:
-        return SendResult("sent")
-    if status == 504:
-        return SendResult("unknown", error)
-    if status // 100 == 3:
-        return SendResult("failed", f"status {status}: redirects are not followed; correct the url")
-    return SendResult("retry" if status in _BUSY_STATUSES else "failed", error)
-
-
-def _error_in(body: bytes) -> tuple[object, str]:
-    """Return the code and the message in the answer of a chat service."""
-    try:
-        answer = json.loads(body)
-        code = next(answer[k] for k in ("errcode", "code", "StatusCode", "status") if k in answer)
-        return code, str(answer.get("errmsg") or answer.get("msg"))
-    except (ValueError, TypeError, StopIteration, RecursionError):
-        return None, ""
 
 
 def shown_text(receiver: AlarmReceiver, text: str) -> str:

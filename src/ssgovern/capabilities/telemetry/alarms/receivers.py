@@ -1,34 +1,14 @@
-"""Parses the operator's file of receivers. Pure.
+"""The receivers of alarms. Pure.
 
-Invariant: no error message and no `repr` contains a URL, a password or a key.
+Invariant: no `repr` contains a URL, a password or a key.
 """
 
 from __future__ import annotations
 
-import re
-import tomllib
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
-from ssgovern.capabilities.telemetry import limits
-from ssgovern.model.hosts import is_loopback
-from ssgovern.text import decode_text, looks_like
-
-NOTICE_KINDS = ("publishes", "approvals", "rollouts")
-_ALWAYS = ("type", "url", "ca_file", "language")
-_FOR_PEOPLE = ("repeat_if_unsure", "notices", "namespaces")
-_KEYS = {
-    "webhook": ("secret", "token", "user", "password", *_FOR_PEOPLE),
-    "email": ("from", "to", "user", "password", *_FOR_PEOPLE),
-    "dingtalk": ("secret", *_FOR_PEOPLE),
-    "wecom": _FOR_PEOPLE,
-    "feishu": ("secret", *_FOR_PEOPLE),
-    "alertmanager": ("token", "user", "password"),
-}
-_TYPE_NAMES = {"mail": "email", "lark": "feishu"}
-_MAIL_SCHEMES = ("smtp", "smtp+starttls", "smtps")
-_ADDRESS = re.compile(r"[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]+@[A-Za-z0-9.-]+")
 _SECRET_CHARS_MIN = 8
 
 
@@ -67,94 +47,3 @@ class ReceiverList(NamedTuple):
 
     receivers: dict[str, AlarmReceiver]
     problems: list[str]
-
-
-def parse_receivers(content: bytes) -> ReceiverList:
-    """Parse the file of receivers.
-
-    Raises ValueError for invalid TOML. A mistake in one receiver's TOML table disables only that
-    receiver.
-    """
-    if len(content) > limits.ALARMS_RECEIVERS_BYTES_MAX:
-        raise ValueError(f"it exceeds {limits.ALARMS_RECEIVERS_BYTES_MAX} bytes")
-    try:
-        tables = tomllib.loads(decode_text(content))
-    except UnicodeDecodeError:
-        raise ValueError(f"it looks like {looks_like(content)}: save it as UTF-8") from None
-    except RecursionError:
-        raise ValueError("it is nested too deeply") from None
-    if len(tables) > limits.ALARMS_RECEIVERS_MAX:
-        raise ValueError(f"it has more than {limits.ALARMS_RECEIVERS_MAX} receivers")
-    found = ReceiverList({}, [])
-    for name, table in tables.items():
-        try:
-            found.receivers[name] = _receiver(table)
-        except ValueError as error:
-            found.problems.append(f"receiver {name[:100]!r}: {error}")
-    return found
-
-
-def _receiver(table: object) -> AlarmReceiver:
-    if not isinstance(table, dict):
-        raise ValueError("write each receiver as a table: [NAME], then type and url")
-    given: dict[str, Any] = {key.lower().replace("-", "_"): value for key, value in table.items()}
-    type_ = re.sub("[-_ ]", "", str(given.get("type", "")).lower())
-    type_ = _TYPE_NAMES.get(type_, type_)
-    if type_ not in _KEYS:
-        raise ValueError(f"type must be one of {', '.join(_KEYS)}")
-    for key, value in given.items():
-        if key not in (known := (*_ALWAYS, *_KEYS[type_])):
-            raise ValueError(f"{type_} has no key {key[:40]!r}; it has {', '.join(known)}")
-        if key == "repeat_if_unsure":
-            if not isinstance(value, bool):
-                raise ValueError("repeat_if_unsure must be true or false")
-        elif key in ("to", "notices", "namespaces"):
-            given[key] = _names(key, value)
-        else:
-            if not (isinstance(value, str) and value.strip().isprintable()):
-                raise ValueError(f"{key} must be one line of text in quotes")
-            given[key] = value if key == "password" else value.strip()
-    if not given.get("token", "").isascii():
-        raise ValueError("token must be ASCII")
-    if not set(given.get("notices", ())) <= set(NOTICE_KINDS):
-        raise ValueError(f"notices may contain only {', '.join(NOTICE_KINDS)}")
-    language = re.split("[-_]", given.pop("language", "en").lower())[0]
-    if language not in ("en", "zh"):
-        raise ValueError("language must be en or zh")
-    _check_url(given.get("url", ""), _MAIL_SCHEMES if type_ == "email" else ("https", "http"))
-    if type_ == "email":
-        _read_mail_keys(given)
-    if type_ == "alertmanager":
-        given |= {"repeat_if_unsure": True, "notices": ()}
-    return AlarmReceiver(**{**given, "type": type_}, is_chinese=language == "zh")
-
-
-def _names(key: str, value: object) -> tuple[str, ...]:
-    names = re.split("[,;]", value) if isinstance(value, str) else value
-    if not isinstance(names, list):
-        raise ValueError(f'{key} must be a list, such as ["a", "b"]')
-    return tuple(filter(None, (str(each).strip() for each in names)))
-
-
-def _check_url(text: str, schemes: tuple[str, ...]) -> None:
-    try:
-        url = urlsplit(text)
-        is_valid = url.scheme in schemes and bool(url.hostname) and url.port != 0
-    except ValueError:
-        is_valid = False
-    if not is_valid or " " in text or not text.isascii():
-        starts = " or ".join(f"{each}://HOST" for each in schemes)
-        raise ValueError(f"url must start with {starts}, and be ASCII without spaces")
-    if "@" in url.netloc:
-        raise ValueError("give credentials as user and password, not in url")
-
-
-def _read_mail_keys(given: dict[str, Any]) -> None:
-    given["sender"], given["to"] = given.pop("from", ""), given.get("to", ())
-    if not given["to"] or not all(map(_ADDRESS.fullmatch, (given["sender"], *given["to"]))):
-        raise ValueError("from and to must be plain addresses, such as ops@example.com")
-    if not (given.get("user", "") + given.get("password", "")).isascii():
-        raise ValueError("user and password must be ASCII")
-    url = urlsplit(given["url"])
-    if given.get("password") and url.scheme == "smtp" and not is_loopback(url.hostname or ""):
-        raise ValueError("smtp:// would expose the password: use smtp+starttls:// or smtps://")

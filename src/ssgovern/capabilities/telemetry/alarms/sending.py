@@ -25,10 +25,11 @@ from ssgovern.capabilities.telemetry.alarms import messages
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
 from ssgovern.capabilities.telemetry.alarms.messages import MessageDraft
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
+from ssgovern.capabilities.telemetry.alarms.receiver_types import TYPES, request_for, result_of
 from ssgovern.capabilities.telemetry.alarms.receivers import (
     AlarmReceiver,
     ReceiverList,
-    parse_receivers,
 )
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.model.hosts import is_loopback
@@ -78,7 +79,7 @@ class AlarmSender:
         if receiver is None:
             return SendResult("retry", "no such receiver")
         draft = MessageDraft(receiver, events, self._wall_ms(), self.console_url)
-        attempt = _send_mail if receiver.type == "email" else _post
+        attempt = _post if TYPES[receiver.type].request else _send_mail
         try:
             # Let the socket time out first. A failure to connect is then reported as `retry`,
             # whereas the time-out here could only report `unknown`.
@@ -121,7 +122,7 @@ def _describe(receiver: AlarmReceiver, error: object) -> str:
 
 
 def _post(draft: MessageDraft, timeout_s: float) -> SendResult:
-    receiver, (url, headers, body) = draft.receiver, messages.request_for(draft)
+    receiver, (url, headers, body) = draft.receiver, request_for(draft)
     # Unlike the default opener, this one neither follows redirects nor raises on an error status.
     opener = urllib.request.OpenerDirector()
     opener.add_handler(urllib.request.HTTPHandler())
@@ -135,7 +136,7 @@ def _post(draft: MessageDraft, timeout_s: float) -> SendResult:
             return SendResult("retry", f"cannot load ca_file: {_describe(receiver, error)}")
     try:
         with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:
-            result = messages.result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
+            result = result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
             waits = (answer.headers.get(each, "") for each in _WAIT_HEADERS)
             return result._replace(wait_s=max(retry_after_s(e, draft.now_ms / 1000) for e in waits))
     except URLError as error:

@@ -49,7 +49,9 @@ async def _since(ask: Ask, query: Document, since_ms: int) -> tuple[list[Documen
     while not search.is_done:
         page = await search.next_page(ask)
         lines += page["logs"]
-        problems += gaps_of(page) + [_TOO_MANY] * (search.is_done and page["more"])
+        problems += gaps_of(page)
+    if len(lines) >= limits.TELEMETRY_STREAM_KEYS_MAX:
+        problems.append(_TOO_MANY)
     return lines, [*dict.fromkeys(problems)], until_ms
 
 

@@ -20,7 +20,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from processes import free_port
 
-from ssgovern.capabilities.telemetry.alarms import messages
+from ssgovern.capabilities.telemetry.alarms import messages, receiver_types
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
     AlarmLedger,
@@ -30,7 +30,8 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.alarms.messages import MessageDraft
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, parse_receivers
+from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
+from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
 from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
 from ssgovern.errors import InvalidArgumentError
 
@@ -187,7 +188,7 @@ def test_a_message_leads_to_the_console_and_to_the_way_back() -> None:
         update={"recent_changes": [CHANGE.model_copy(update={"undo_command": ""})]}
     )
     assert f"published | see: {CONSOLE}/config/a" in draft_of("wecom", [final]).paragraphs()[0]
-    [alert] = json.loads(messages.request_for(draft_of("alertmanager", [EXPLAINED])).body)
+    [alert] = json.loads(receiver_types.request_for(draft_of("alertmanager", [EXPLAINED])).body)
     assert alert["generatorURL"] == PAGE
 
 
@@ -197,7 +198,7 @@ def test_a_webhook_gets_notices_apart_from_events() -> None:
         id="1", kind="rollouts", namespace="prod", time_ms=1, title=("done", "完成"), path="/r"
     )
     draft = draft_of("webhook", [EXPLAINED, notice], is_chinese=True)
-    document = json.loads(messages.request_for(draft).body)
+    document = json.loads(receiver_types.request_for(draft).body)
     assert [(e["id"], e["url"]) for e in document["events"]] == [(7, PAGE)]
     assert [(e["title"], e["url"]) for e in document["notices"]] == [("完成", f"{CONSOLE}/r")]
     assert document["text"].endswith(f"[ss-govern] 完成\n{CONSOLE}/r")
@@ -222,7 +223,7 @@ def test_https_is_verified(tmp_path: Path) -> None:
 
 def test_a_storm_fits_into_one_chat_message() -> None:
     """WeCom accepts 2,048 bytes, so further events are only counted."""
-    request = messages.request_for(draft_of("wecom", [EXPLAINED] * 100))
+    request = receiver_types.request_for(draft_of("wecom", [EXPLAINED] * 100))
     assert len(request.body) < 2_048
     shown = request.body.count(b"[ss-govern]")
     assert f"and {100 - shown} more".encode() in request.body
@@ -307,7 +308,7 @@ def test_no_input_breaks_a_parser_or_a_mail(table: dict[str, str], raw: bytes, t
     with pytest.raises(InvalidArgumentError):
         decode(AlarmLedger, raw)
     receiver = AlarmReceiver(type="feishu", url="", sender="a@b", to=("c@d",))
-    assert messages.result_of(receiver, 200, raw).verdict == "failed"
+    assert receiver_types.result_of(receiver, 200, raw).verdict == "failed"
     event = EVENT.model_copy(update={"name": f"=?utf-8?q?=0ABcc:_x?={text}"})
     assert (
         email.message_from_bytes(messages.mail_for(MessageDraft(receiver, [event], NOW_MS)))["bcc"]

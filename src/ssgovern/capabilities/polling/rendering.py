@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Any
 
-from ssgovern.capabilities.proxy.polling import bodies
+from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import labels_of
 from ssgovern.capabilities.rules.sdk.plans import labels_read_by_callee

@@ -9,10 +9,10 @@ from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.watching import seconds_of
 from ssgovern.api.http.request import WHO, ApiRequest
-from ssgovern.capabilities.proxy.polling import bodies
-from ssgovern.capabilities.proxy.polling.rendering import service_body
-from ssgovern.capabilities.proxy.polling.service import PollerKey, PollingService
-from ssgovern.capabilities.proxy.polling.stand_in import StandIn
+from ssgovern.capabilities.polling import bodies
+from ssgovern.capabilities.polling.rendering import service_body
+from ssgovern.capabilities.polling.service import PollerKey, PollingService
+from ssgovern.capabilities.polling.stand_in import StandIn
 from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnavailableError
 from ssgovern.model import check_name, valid_key
@@ -28,7 +28,7 @@ async def follow(context: ApiContext, request: ApiRequest) -> Answer:
     check_name("group", key.group)
     wait_s = seconds_of(query.wait or "0")
     request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
-    service: PollingService = context.backend.services["proxy"]
+    service: PollingService = context.backend.services["polling"]
     if why := context.backend.not_ready():
         # A node that is cut off would keep its programs on old lists.
         raise UnavailableError(f"this node is not ready: {why}")

@@ -8,13 +8,13 @@ from ssgovern.api.http.answers import Answer, Stream
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import FOLLOWING, Handle, Operation
 from ssgovern.api.http.request import ApiRequest
-from ssgovern.capabilities.proxy.polling import bodies
+from ssgovern.capabilities.polling import bodies
 from ssgovern.errors import ErrorCode
 
 
 async def _follow(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     # Imported at the first request, so that a node starts without the SDK's rules.
-    handle: Handle = import_module("ssgovern.capabilities.proxy.polling.handler").follow
+    handle: Handle = import_module("ssgovern.capabilities.polling.handler").follow
     return await handle(context, request)
 
 

@@ -13,6 +13,8 @@ from contextlib import suppress
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+from ssgovern.capabilities.polling import bodies
+from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.capabilities.proxy.agent.hosts import UnresolvedNames
 from ssgovern.capabilities.proxy.agent.source import (
     AgentContext,
@@ -20,8 +22,6 @@ from ssgovern.capabilities.proxy.agent.source import (
     ServiceState,
     SourceForm,
 )
-from ssgovern.capabilities.proxy.polling import bodies
-from ssgovern.capabilities.proxy.polling.rendering import service_body
 from ssgovern.capabilities.rules.language.proxies import reported_by_poller
 from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError

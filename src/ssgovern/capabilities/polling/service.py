@@ -14,7 +14,7 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.proxy.polling.stand_in import StandIn
+    from ssgovern.capabilities.polling.stand_in import StandIn
 
 
 class PollerKey(NamedTuple):

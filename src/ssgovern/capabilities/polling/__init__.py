@@ -1,0 +1,27 @@
+"""The long poll by which a program without the SDK, such as a Spring one, follows services."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capability import Capability, LazyModule
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.polling.operations
+    import ssgovern.capabilities.polling.service
+
+    here = ssgovern.capabilities.polling
+else:
+    here = LazyModule(__name__)
+
+
+def _describe() -> Capability[here.service.PollingService, None]:
+    return Capability(
+        "polling",
+        service=lambda: here.service.PollingService,
+        run=lambda: here.service.run,
+        http=lambda: here.operations.OPERATIONS,
+    )
+
+
+CAPABILITY = _describe()
