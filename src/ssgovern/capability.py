@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from ssgovern.registry.parts import Part
     from ssgovern.service.registry import RegistryService
     from ssgovern.sim.judges.capability import Judged
+    from ssgovern.wire.pb.health_pb2 import NodeFacts
     from ssgovern.wire.pb.model_pb2 import Instance
 
 Service = TypeVar("Service")
@@ -158,6 +159,9 @@ class Capability(Generic[Service, Settings]):
 
     It is asked about instances whose foreign protocol is the capability's name.
     """
+
+    facts: Component[Callable[[Service, NodeFacts], None]] = None
+    """A function that adds the service's state to a node's facts for the health checks."""
 
     def __post_init__(self) -> None:
         # Those packages also name their components as `module:attribute`.

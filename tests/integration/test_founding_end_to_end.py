@@ -7,7 +7,7 @@ from pathlib import Path
 
 from clusters import Cluster, until_status
 
-from ssgovern.cli.cluster.view import health_of
+from ssgovern.health.placement import health_of
 
 
 def test_the_candidates_that_are_missing_are_named(tmp_path: Path) -> None:

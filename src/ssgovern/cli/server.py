@@ -8,6 +8,7 @@ import re
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TextIO
 
@@ -105,7 +106,8 @@ def server(
     if config_file is None and Path(DEFAULT_FILE).exists():
         config_file = Path(DEFAULT_FILE)
     flags = {key.name: given[_variable(key)] for key in config_keys()}
-    config = load_config(config_file, os.environ, flags)
+    reread = partial(load_config, config_file, os.environ, flags)
+    config = reread()
     source = "" if config_file is None else str(config_file)
     if check:
         from ssgovern.node.start_check import check_start
@@ -115,7 +117,7 @@ def server(
         if note:
             click.echo(note, err=True)
         return EXIT_OK
-    return run_server(config, source, failpoints)
+    return run_server(config, source, failpoints, reread)
 
 
 def _nodes_of(config: ServerConfig) -> dict[int, ServerConfig]:
@@ -139,7 +141,12 @@ def _show(config: ServerConfig, *, as_json: bool) -> None:
     print_facts(facts)
 
 
-def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
+def run_server(
+    config: ServerConfig,
+    source: str,
+    failpoints: str,
+    reread: Callable[[], ServerConfig] | None = None,
+) -> int:
     """Run a node, or a machine's nodes, until SIGTERM or Ctrl-C."""
     from ssgovern.compiled import HOT_PATH
     from ssgovern.node.logs import set_up_logs
@@ -185,6 +192,7 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
             failpoints=failpoints,
             on_progress=progress.on_progress,
             on_ready=lambda ready: on_ready([ready]),
+            reread=reread,
         )
     finally:
         progress.end()

@@ -18,6 +18,7 @@ from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capability import with_component
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
+from ssgovern.health.findings import Health
 from ssgovern.model.hosts import folded
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.topology import is_loopback, parse_address
@@ -95,6 +96,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     parts.append(lambda: _of_protocols(node))
     parts.append(ProcessMetrics(runtime.wall_ms() / 1000.0, node.resident_bytes))
     backend.show(Metrics(*parts))
+    node.process_sources.metrics = lambda: backend.metrics("")[0].decode()
     try:
         await server.start(config.host, config.port, None if tls is None else tls.listener)
     except OSError as error:
@@ -192,6 +194,12 @@ class NodeBackend:
     def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
         request = native_pb2.ClusterStatusRequest(shards=shards)
         return self._serving().membership.cluster_status(request)
+
+    async def health(
+        self, *, is_admin: bool, age_s_max: float = 0.5, wait_s: float | None = None
+    ) -> Health:
+        monitor = self._serving().health
+        return await monitor.health(is_admin=is_admin, age_s_max=age_s_max, wait_s=wait_s)
 
     def metrics(self, accept: str) -> tuple[bytes, str]:
         return self._metrics.render(accept)

@@ -45,6 +45,8 @@ from ssgovern.node.access.setup import open_access
 from ssgovern.node.config.keys import ProtocolSection, ServerConfig
 from ssgovern.node.config.topology import Address, is_any
 from ssgovern.node.config.values import parse_keeping
+from ssgovern.node.health.facts import OwnFacts, ProcessSources
+from ssgovern.node.health.monitor import HealthMonitor
 from ssgovern.node.lifecycle import Lifecycle, Run, RunContext
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets
@@ -237,6 +239,8 @@ class Node:
         self.metadata = Metadata()
         self.cluster: ClusterMembership | None = None
         """The membership, if this node is configured with peers."""
+        self.process_sources = ProcessSources()
+        self.health: HealthMonitor
         self.membership: Membership
         self.host: ShardHost
         self.registry: RegistryService
@@ -497,6 +501,22 @@ class Node:
             descriptors=self.descriptors,
         )
         self.server.observing.events.cluster = self.cluster_events
+        self._assemble_health()
+
+    def _assemble_health(self) -> None:
+        own = OwnFacts(
+            self._config,
+            self._runtime.wall_ms,
+            self.server,
+            self.cluster,
+            self.tls,
+            self.secrets,
+            self.descriptors,
+            self._log_driver.write_times,
+            self.process_sources,
+        )
+        self.health = HealthMonitor(own, self.membership.cluster_status, self.cluster_client)
+        self.server.health = self.health
 
     def _session_table(self) -> SessionTable:
         config = self._config

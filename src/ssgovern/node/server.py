@@ -17,6 +17,7 @@ from pathlib import Path
 
 from ssgovern import limits
 from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.health.redaction import RecentWarnings
 from ssgovern.node.node import Node, NodeReady, OpenPort, OpenProtocols
 from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.runtime import Runtime
@@ -32,18 +33,19 @@ def run(
     on_progress: Callable[[StartProgress], None] | None = None,
     on_ready: Callable[[NodeReady], None] | None = None,
     lifeline: int | None = None,
+    reread: Callable[[], ServerConfig] | None = None,
 ) -> bool:
     """Run a node in this process until SIGTERM or SIGINT; a second signal stops at once.
 
     The node also stops when the descriptor `lifeline` becomes readable. Returns whether the node
-    stopped because it has left its cluster.
+    stopped because it has left its cluster. `reread` loads the configuration as a restart would.
 
     Raises SsGovernError if the node cannot start or its disk failed. The caller sets up logging.
     """
     descriptors = allow_connections()
     with asyncio.Runner(loop_factory=loop_factory()) as runner:
         return runner.run(
-            _run_node(config, failpoints, on_progress, on_ready, descriptors, lifeline)
+            _run_node(config, failpoints, on_progress, on_ready, descriptors, lifeline, reread)
         )
 
 
@@ -54,6 +56,7 @@ async def _run_node(
     on_ready: Callable[[NodeReady], None] | None,
     descriptors_max: int,
     lifeline: int | None,
+    reread: Callable[[], ServerConfig] | None,
 ) -> bool:
     def ready(what: NodeReady) -> None:
         # Let the garbage collector scan only its young generations. A full collection would stall
@@ -79,6 +82,9 @@ async def _run_node(
         has_real_sockets=True,
         is_supervised=lifeline is not None,
     )
+    warnings = RecentWarnings()
+    logging.getLogger().addHandler(warnings)
+    node.process_sources.warnings, node.process_sources.reread = warnings.lines, reread
     # Suppress the SDK's log messages while the node stops. The node then disconnects its own
     # cluster client, which is no reason for a warning.
     logging.getLogger("ssgovern.client").addFilter(lambda _: not node.is_stopping)

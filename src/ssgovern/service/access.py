@@ -383,6 +383,12 @@ class Access:
         reach = caller.somewhere.get(action)
         return (reach is not None and reach.matches(key)) or _is_implied(caller, action, key)
 
+    def is_admin(self, principal: Principal | None) -> bool:
+        """Whether the caller may do everything."""
+        return not self.enforced or (
+            principal is not None and not principal.refusal and "admin" in principal.everywhere
+        )
+
     def implies(self, principal: Principal | None, action: str, key: ServiceKey) -> bool:
         """Whether a right follows from the principal's other rights (`Principal.implied`)."""
         return _is_implied(principal, action, key)

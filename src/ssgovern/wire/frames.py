@@ -76,6 +76,8 @@ class MessageType(IntEnum):
     ACCESS = 61
     NAMESPACES = 62
     FIND_INSTANCES = 63
+    HEALTH = 64
+    NODE_FACTS = 65
     CAPABILITY = 70
     PEER_HELLO = 100
     PEER_PROOF = 101

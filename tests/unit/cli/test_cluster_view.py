@@ -10,9 +10,9 @@ import pytest
 
 from ssgovern.cli.cluster.command import unclean_warning
 from ssgovern.cli.cluster.view import (
+    advice_of,
     candidate_rows,
     facts_of,
-    health_of,
     node_rows,
     nodes_document,
     ranges,
@@ -22,6 +22,7 @@ from ssgovern.cli.cluster.view import (
 from ssgovern.cli.output import Cell
 from ssgovern.client.values import ClusterNode, ClusterStatus, ShardRow
 from ssgovern.errors import NotFoundError
+from ssgovern.health.placement import health_of
 
 
 def node(node_id: int, **fields: Any) -> ClusterNode:
@@ -85,10 +86,14 @@ def texts(rows: list[list[str | Cell]]) -> list[list[str]]:
     return [[c.text if isinstance(c, Cell) else c for c in line] for line in rows]
 
 
+def facts(of: ClusterStatus) -> dict[str, str | Cell]:
+    return facts_of(of, health_of(of))
+
+
 def test_a_healthy_cluster_needs_no_advice() -> None:
     """A healthy cluster is summarized in one sentence, without advice."""
     health = health_of(status())
-    assert health == ("good", "all 256 shards are served, in 3 copies", ())
+    assert health == ("good", "all 256 shards are served, in 3 copies", (), {})
     two = status(nodes=(node(1), node(2)), candidates=(1,), copies=2)
     assert health_of(two).word == "good", "of two nodes, one candidate is what there can be"
 
@@ -167,18 +172,18 @@ def test_each_problem_comes_with_advice(
     health = health_of(status(**fields))
     assert health.word == word
     assert health.sentence.startswith(sentence)
-    assert any(advice in line for line in health.advice)
+    assert any(advice in line for line in advice_of(health))
 
 
 def test_the_facts_name_the_controller_and_the_queried_node() -> None:
     """The status names the controller and the node whose view it shows."""
-    facts = {name: c.text if isinstance(c, Cell) else c for name, c in facts_of(status()).items()}
-    assert facts["controller"] == "node 3 (n3), term 4"
-    assert facts["seen by"] == "node 1, shard map 812"
-    assert facts["under way"] == "nothing"
-    silent = facts_of(status(controller_heard=False))["controller"]
+    shown = {name: c.text if isinstance(c, Cell) else c for name, c in facts(status()).items()}
+    assert shown["controller"] == "node 3 (n3), term 4"
+    assert shown["seen by"] == "node 1, shard map 812"
+    assert shown["under way"] == "nothing"
+    silent = facts(status(controller_heard=False))["controller"]
     assert silent == Cell("unreachable", "bad")
-    busy = facts_of(status(moves=2, nodes=(node(4, leaving=True, holds=7),)))["under way"]
+    busy = facts(status(moves=2, nodes=(node(4, leaving=True, holds=7),)))["under way"]
     assert busy == Cell("2 moves, node 4 is leaving, 7 shards to go", "warn")
 
 
@@ -228,7 +233,8 @@ def test_ranges(numbers: tuple[int, ...], text: str) -> None:
 
 def test_programs_get_everything_as_json() -> None:
     """The status documents serialize to JSON and give the health as one word."""
-    document = json.loads(json.dumps(status_document(status(shards=(row(1),)))))
+    one = status(shards=(row(1),))
+    document = json.loads(json.dumps(status_document(one, health_of(one))))
     assert document["health"] == "good"
     assert document["cluster_id"] == "01" * 16
     assert document["shards"][0]["in_sync"] == [1, 2, 3]
@@ -250,3 +256,18 @@ def test_an_unclean_promotion_explains_the_possible_loss() -> None:
     assert "served by node 1: no unclean promotion is needed" in served
     with pytest.raises(NotFoundError):
         unclean_warning(status(shards=()), 7, 1)
+
+
+def test_a_node_without_metadata_advises_no_impossible_numbers() -> None:
+    """Regression: such a node advised "1 of the 0 candidates must run" and `--copies 0`."""
+    empty = health_of(status(nodes=(), candidates=(), controller_heard=False, map_version=0))
+    assert [each.check for each in empty.findings] == ["no-metadata"]
+    all_away = health_of(status(nodes=(node(1, live=False), node(2, live=False))))
+    assert "--copies 0" not in " ".join(advice_of(all_away))
+
+
+def test_one_copy_on_several_nodes_gets_advice_and_stays_good() -> None:
+    """Regression: after a recovery each shard kept one copy, and the status suggested nothing."""
+    health = health_of(status(copies=1, min_in_sync=1))
+    assert health.word == "good"
+    assert "settings --copies 3 --min-in-sync 2" in advice_of(health)[0]

@@ -27,6 +27,7 @@ from ssgovern.wire.pb import (
     access_pb2,
     applied_pb2,
     configuration_pb2,
+    health_pb2,
     log_pb2,
     metadata_pb2,
     model_pb2,
@@ -111,6 +112,8 @@ REQUESTS: dict[MessageType, Message] = {
         capability="config", operation="read", body=b"\x01"
     ),
     **observing_messages.REQUESTS,
+    MessageType.HEALTH: health_pb2.HealthRequest(depth=health_pb2.HEALTH_DOCTOR),
+    MessageType.NODE_FACTS: health_pb2.HealthRequest(depth=health_pb2.HEALTH_BUNDLE),
     MessageType.NAMESPACES: native_pb2.NamespacesRequest(prefix="p", after="prod", page_size=100),
 }
 
@@ -177,6 +180,14 @@ RESPONSES: dict[MessageType, Message] = {
     # The response type depends on the operation.
     MessageType.CAPABILITY: configuration_messages.ITEM,
     **observing_messages.RESPONSES,
+    MessageType.HEALTH: health_pb2.HealthResponse(
+        findings=[health_pb2.HealthFinding(check="c", level="bad", problem="p", nodes=[3])],
+        versions={3: "1.0"},
+        reports=[health_pb2.NodeReport(node_id=3, ahead_ms_min=-2, ahead_ms_max=5)],
+    ),
+    MessageType.NODE_FACTS: health_pb2.NodeFacts(
+        received_ms=1, answered_ms=2, keys=health_pb2.KeyFacts(held=["a", "b"], used={"b": 7})
+    ),
     MessageType.NAMESPACES: native_pb2.NamespacesResponse(namespaces=["prod", "测试"], more=True),
 }
 

@@ -1,7 +1,7 @@
 """The interface that the HTTP API needs from its node.
 
-Invariant: only calls through `cluster_client` can wait or change state. The other members return
-the node's current state, which is valid only until the caller's next await.
+Invariant: only `health` and calls through `cluster_client` can wait or change state. The other
+members return the node's current state, which is valid only until the caller's next await.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.health.findings import Health
 from ssgovern.runtime import Runtime
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -50,6 +51,14 @@ class Backend(Protocol):
 
     def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
         """Describe the cluster as this node knows it. Raises the same errors as `registry`."""
+
+    async def health(
+        self, *, is_admin: bool, age_s_max: float = 0.5, wait_s: float | None = None
+    ) -> Health:
+        """Return the cluster's verdict, from facts of its nodes that may be `age_s_max` old.
+
+        After `wait_s`, older facts are used. Raises the same errors as `registry`.
+        """
 
     def metrics(self, accept: str) -> tuple[bytes, str]:
         """Return the metrics and their media type, negotiated from the Accept header."""

@@ -407,6 +407,19 @@ class NamespacePage(Body):
     )
 
 
+class HealthFinding(Body):
+    """One thing that is wrong with the cluster, and what to do."""
+
+    check: str = Field(description="a stable name, such as clock-skew")
+    level: Literal["bad", "degraded", "warning", "advice"] = Field(
+        description="only bad and degraded change the cluster's health"
+    )
+    problem: str
+    remedy: str
+    detail: str = Field(description="paths, fingerprints and values; only for admins")
+    nodes: list[int]
+
+
 class Cluster(Body):
     """The cluster, as the node that answers knows it."""
 
@@ -433,6 +446,11 @@ class Cluster(Body):
     shards_unavailable: int
     shards_below_copies: int
     moves: int
+    health: Literal["good", "degraded", "bad"] = Field(
+        description="bad: requests fail; degraded: they soon may"
+    )
+    sentence: str = Field(description="the reasons for `health`")
+    findings: list[HealthFinding]
 
 
 class ClusterNode(Body):
@@ -449,6 +467,7 @@ class ClusterNode(Body):
     primaries: int
     holds: int
     in_sync: int
+    version: str = Field(description="of its software; empty if the node does not answer")
 
 
 class ClusterNodes(Body):

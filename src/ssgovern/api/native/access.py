@@ -193,6 +193,8 @@ GUARDS: dict[int, Guard] = {
     MessageType.SHARD_MAP: _any_right,
     MessageType.STATUS: _somewhere("read"),
     MessageType.CLUSTER_STATUS: _somewhere("read"),
+    MessageType.HEALTH: _somewhere("read"),
+    MessageType.NODE_FACTS: _everywhere("admin"),
     MessageType.REGISTER: _register,
     MessageType.DEREGISTER: _deregister,
     MessageType.UPDATE: _update,

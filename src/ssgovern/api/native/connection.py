@@ -68,7 +68,7 @@ from ssgovern.wire.frames import (
     encode_frame,
     encode_message,
 )
-from ssgovern.wire.pb import applied_pb2, log_pb2, model_pb2, native_pb2
+from ssgovern.wire.pb import applied_pb2, health_pb2, log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import InstanceToRegister
 
 # These values are used on every frame, and plain ints are faster than enum attributes.
@@ -77,6 +77,18 @@ _PUSH = int(Kind.PUSH)
 _RESPONSE = int(Kind.RESPONSE)
 _HEARTBEAT = int(MessageType.HEARTBEAT)
 _ONLY_FOLLOWS = native_pb2.HeartbeatRequest(only_follows=True).SerializeToString()
+
+
+class HealthAnswers(Protocol):
+    """The part of a node that answers requests about health."""
+
+    async def facts(self, request: health_pb2.HealthRequest) -> health_pb2.NodeFacts:
+        """Return this node's own facts."""
+
+    async def answer(
+        self, request: health_pb2.HealthRequest, is_admin: bool
+    ) -> health_pb2.HealthResponse:
+        """Check the facts of all nodes."""
 
 
 class ConnectionHost(Protocol):
@@ -137,6 +149,10 @@ class ConnectionHost(Protocol):
 
     def describe(self) -> native_pb2.HelloResponse:
         """Return a hello response with the node's own fields filled in."""
+
+    @property
+    def health(self) -> HealthAnswers:
+        """The checks of the cluster's health."""
 
     def status(self, request: native_pb2.StatusRequest) -> native_pb2.StatusResponse:
         """Return the node's status."""

@@ -268,7 +268,7 @@ class PeerAcceptor:
         self._connections: dict[PeerConnection, None] = {}
         self._links: dict[NodeId, PeerConnection] = {}
         self._in_flight = 0
-        self._refusals: dict[NodeId, str] = {}
+        self.refusals: dict[NodeId, str] = {}
         """The last rejection of each node, so that repeats are logged only once."""
         self._group: TaskGroup | None = None
         self._stopping = False
@@ -347,7 +347,7 @@ class PeerAcceptor:
         """
         hello = connection.hello
         self.handler.on_peer_hello(hello, connection.advertised_address)
-        self._refusals.pop(hello.node_id, None)
+        self.refusals.pop(hello.node_id, None)
         if connection.is_link:
             before = self._links.get(hello.node_id)
             self._links[hello.node_id] = connection
@@ -360,11 +360,11 @@ class PeerAcceptor:
     def refused(self, connection: PeerConnection, error: PeerRefusedError) -> None:
         """Log a failed handshake, unless it repeats that node's last failure."""
         node = connection.hello.node_id
-        if self._refusals.get(node) != error.message:
+        if self.refusals.get(node) != error.message:
             log.warning("%s is refused: %s", connection, error)
-        self._refusals[node] = error.message
-        while len(self._refusals) > limits.PEER_CANDIDATES_MAX:
-            del self._refusals[next(iter(self._refusals))]
+        self.refusals[node] = error.message
+        while len(self.refusals) > limits.PEER_CANDIDATES_MAX:
+            del self.refusals[next(iter(self.refusals))]
 
     def closed(self, connection: PeerConnection) -> None:
         """Handle a closed connection."""

@@ -16,9 +16,9 @@ from contextlib import AbstractContextManager
 
 from ssgovern import limits
 from ssgovern.api.native import access as rights
-from ssgovern.api.native import activity, applied, capabilities, cluster
+from ssgovern.api.native import activity, applied, capabilities, cluster, health
 from ssgovern.api.native import audit as auditing
-from ssgovern.api.native.connection import HANDLERS, Handler, NativeConnection
+from ssgovern.api.native.connection import HANDLERS, Handler, HealthAnswers, NativeConnection
 from ssgovern.api.native.connection_limits import ConnectionLimits
 from ssgovern.api.native.map_followers import MapFollowers
 from ssgovern.api.native.offloader import Offloader
@@ -71,6 +71,7 @@ class NativeServer:
     handlers: Mapping[int, Handler] = {
         **HANDLERS,
         **cluster.HANDLERS,
+        **health.HANDLERS,
         **activity.HANDLERS,
         **rights.HANDLERS,
         **applied.HANDLERS,
@@ -110,6 +111,8 @@ class NativeServer:
         self.push = push
         self.services = capabilities.services(registry)
         self.stopping = False
+        self.health: HealthAnswers
+        """Set by the node before it listens."""
         self._hello = hello
         self.observing = activity.ActivityRequests(registry, life, NodeId(hello.node_id))
         self.quiet_ms = registry.sessions.quiet_ms

@@ -35,6 +35,7 @@ def _describe() -> Capability[here.service.ConfigService, here.settings.Configur
         settings=lambda: here.settings.ConfigurationSettings,
         part=lambda: here.log.Items,
         metrics=lambda: here.metrics.families,
+        facts=lambda: here.service.ConfigService.add_facts,
         console=lambda: here.console.CONSOLE,
         simulated=lambda: here.simulated.JUDGED,
         service=lambda: here.service.ConfigService,

@@ -61,6 +61,8 @@ class Keys:
         self._random_bytes = random_bytes
         self._keys = _parsed(text)
         self._file_stamp = self._stat_file()
+        self.fault = ""
+        """Why the file's present content is not in use; empty if it is."""
 
     def __repr__(self) -> str:
         return f"<Keys {' '.join(self._keys)}>"
@@ -68,6 +70,12 @@ class Keys:
     def __contains__(self, key_id: str) -> bool:
         self._maybe_reload()
         return key_id in self._keys
+
+    @property
+    def ids(self) -> list[str]:
+        """The ids of all keys, in the file's order."""
+        self._maybe_reload()
+        return list(self._keys)
 
     @property
     def first(self) -> str:
@@ -129,8 +137,11 @@ class Keys:
         try:
             found = _parsed(secret_keys(decode_text(Path(self._file).read_bytes())))
         except (OSError, ValueError) as error:
-            _logger.error("%s: %s: keeping the previous keys", self._file, error)
+            why = error.strerror if isinstance(error, OSError) else "expected 64 hex digits a line"
+            self.fault = f"{self._file}: {why}"
+            _logger.error("%s: keeping the previous keys", self.fault)
             return
+        self.fault = "" if found else f"{self._file} is empty"
         if found:
             self._keys = found
             _logger.info("reloaded the keys for secrets: %s", ", ".join(found))
@@ -156,11 +167,13 @@ def _associated_data(item: ServiceKey) -> bytes:
 
 
 def used_keys(parts: Iterable[Items]) -> Counter[str]:
-    """Count encrypted versions and proposals by key id."""
+    """Count encrypted versions, proposals and prepared versions by key id."""
     found: Counter[str] = Counter()
     for part in parts:
         for item in part.topics.values():
             found.update(item.key_ids.values())
         for _, proposals in part.proposals:
             found.update(each.key_id for each in proposals if each.key_id)
+        prepared = (each.published.version for each in part.preparing.prepared.values())
+        found.update(each.key_id for each in prepared if each.key_id)
     return found

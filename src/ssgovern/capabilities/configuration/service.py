@@ -63,6 +63,7 @@ from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern.wire.pb import health_pb2
 from ssgovern.wire.records import APPLY_VERSION_WITH_PURGES
 
 if TYPE_CHECKING:
@@ -542,6 +543,15 @@ class ConfigService:
         """Return the number of versions encrypted with each key that this node lacks, by key id."""
         used = used_keys(filter(None, map(self._part, range(SHARDS))))
         return {key_id: count for key_id, count in used.items() if key_id not in self.keys}
+
+    def add_facts(self, facts: health_pb2.NodeFacts) -> None:
+        """Report the ids of this node's keys, and of those that its shards need."""
+        holds = self._registry.placement.holds
+        parts = (self._part(shard) for shard in range(SHARDS) if holds(ShardId(shard)))
+        facts.keys.held.extend(self.keys.ids)
+        facts.keys.used.update(used_keys(filter(None, parts)))
+        if self.keys.fault:
+            facts.rejected_files["config.keys_file"] = self.keys.fault
 
     def next_resealing(self, request: pb.RotateConfigKeyRequest) -> Resealing | None:
         """Re-encrypt the next batch of versions that are still encrypted with an old key.

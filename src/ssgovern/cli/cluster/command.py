@@ -7,10 +7,12 @@ id or by name.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import difflib
 
 import click
 
+from ssgovern.cli.cluster.health import examine
 from ssgovern.cli.cluster.join import join
 from ssgovern.cli.cluster.recover import recover, rejoin
 from ssgovern.cli.cluster.secret import secret
@@ -18,10 +20,11 @@ from ssgovern.cli.cluster.view import (
     NODE_COLUMNS,
     NODE_NUMBERS,
     SHARD_COLUMNS,
+    advice_of,
     candidate_rows,
     facts_of,
-    health_of,
     node_rows,
+    node_rows_with_versions,
     nodes_document,
     shard_rows,
     status_document,
@@ -29,7 +32,7 @@ from ssgovern.cli.cluster.view import (
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
-from ssgovern.cli.output import counted, print_facts, print_json, print_table
+from ssgovern.cli.output import counted, print_facts, print_json, print_table, visible
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
 from ssgovern.controller.settings import COPIES_MAX, FENCE_AFTER_MS_MIN
@@ -40,6 +43,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.health.findings import Health
 
 _POLL_S = 0.5
 _REPLAY_S = 10.0
@@ -73,21 +77,22 @@ cluster.add_command(rejoin)
 async def status_(target: Target) -> int:
     """Show the cluster's health, and what to do if something is wrong."""
     async with connected(target) as registry:
-        found = await registry.cluster_status(shards=True)
+        found, health = await examine(registry)
     if target.json:
-        print_json(status_document(found))
+        print_json(status_document(found, health))
     else:
-        show_status(found)
+        show_status(found, health)
     return EXIT_OK
 
 
-def show_status(found: ClusterStatus) -> None:
+def show_status(found: ClusterStatus, health: Health) -> None:
     """Print the summary, the node table and any advice."""
-    print_facts(facts_of(found))
+    print_facts(facts_of(found, health))
     click.echo()
-    print_table(NODE_COLUMNS, node_rows(found), right=NODE_NUMBERS)
-    for line in health_of(found).advice:
-        click.echo(f"- {line}")
+    rows = node_rows_with_versions(found, health)
+    print_table((*NODE_COLUMNS, "VERSION"), rows, right=NODE_NUMBERS)
+    for line in advice_of(health):
+        click.echo(f"- {visible(line)}")
 
 
 @cluster.command()
@@ -110,7 +115,7 @@ async def shards(target: Target) -> int:
     async with connected(target) as registry:
         found = await registry.cluster_status(shards=True)
     if target.json:
-        print_json(status_document(found)["shards"])
+        print_json([dataclasses.asdict(row) for row in found.shards])
     else:
         print_table(SHARD_COLUMNS, shard_rows(found), right=("COUNT",))
     return EXIT_OK

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from ssgovern.cli.cluster.command import show_status
+from ssgovern.cli.cluster.health import examine
 from ssgovern.cli.demo.children import Child
 from ssgovern.cli.demo.steps import (
     HOST,
@@ -66,7 +67,7 @@ class ClusterDemonstration(RegistryDemonstration):
             seconds = asyncio.get_running_loop().time() - began
             print_result(f"Every shard has {found.copies} copies after {seconds:.1f} s.")
             click.echo()
-            show_status(found)
+            show_status(*await examine(registry))
             step("2. Register five instances of three services, each in its own process")
             await self._register(registry)
             await self._kill_one(registry, 3)

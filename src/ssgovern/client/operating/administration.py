@@ -49,7 +49,7 @@ class ClusterCalls(RegistryBase):
             self._deadline(timeout),
             repeatable=True,
         )
-        return _status(answer)
+        return status_from_wire(answer)
 
     async def cluster_leave(self, node_id: int, *, timeout: float | None = None) -> str:
         """Move all shards off a node, then remove it permanently.
@@ -161,7 +161,8 @@ class ClusterCalls(RegistryBase):
         return answer.sentence
 
 
-def _status(answer: native_pb2.ClusterStatusResponse) -> ClusterStatus:
+def status_from_wire(answer: native_pb2.ClusterStatusResponse) -> ClusterStatus:
+    """Convert a cluster's status from its wire form."""
     return ClusterStatus(
         cluster_id=answer.cluster_id,
         map_version=answer.map_version,

@@ -13,6 +13,7 @@ import datetime
 import logging
 import ssl
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -51,6 +52,8 @@ class TlsContexts:
     dialling: ssl.SSLContext
     myself: ssl.SSLContext
     facts: CertificateFields
+    chain: tuple[CertificateFields, ...]
+    """The node's certificate, then those of its issuers that the files hold."""
 
 
 def read_material(config: TlsConfig, wall_ms: int) -> TlsContexts:
@@ -64,7 +67,7 @@ def read_material(config: TlsConfig, wall_ms: int) -> TlsContexts:
     # Imported here, so that a node without TLS starts without loading `cryptography`.
     from ssgovern.node.tls.certificates import read_certificates
 
-    facts = read_certificates(config.cert)[0]
+    facts, *issuers = read_certificates(config.cert)
     now = datetime.datetime.fromtimestamp(wall_ms / 1000.0, datetime.UTC)
     if facts.not_after <= now:
         raise InvalidArgumentError(
@@ -91,7 +94,21 @@ def read_material(config: TlsConfig, wall_ms: int) -> TlsContexts:
             "issue one with the extended key usages serverAuth and clientAuth",
             field="cert",
         )
-    return TlsContexts(listening, dialling_context(ca, own), pinned_context(facts.pem, own), facts)
+    # OpenSSL has accepted the CAs. A form that only it can parse must not stop the node.
+    with suppress(InvalidArgumentError):
+        issuers += read_certificates(ca) if ca else []
+    chain = _chain(facts, issuers)
+    myself = pinned_context(facts.pem, own)
+    return TlsContexts(listening, dialling_context(ca, own), myself, facts, chain)
+
+
+def _chain(own: CertificateFields, known: list[CertificateFields]) -> tuple[CertificateFields, ...]:
+    """Follow the issuers by name. Of a renewed CA, the longest-lived certificate counts."""
+    by_subject = {each.subject: each for each in sorted(known, key=lambda each: each.not_after)}
+    chain = [own]
+    while issuer := by_subject.pop(chain[-1].issuer, None):
+        chain.append(issuer)
+    return tuple(chain)
 
 
 class NodeTls:
@@ -104,8 +121,8 @@ class NodeTls:
         self._paths = [path for path in (config.cert, config.key, config.ca) if path]
         self._marks: Marks = marks_of(self._paths)
         self._seen = self._marks
-        self._fault = ""
-        """The last reload error, kept so that it is logged only once."""
+        self.fault = ""
+        """Why the files, as they are now, are not in use; empty if they are."""
         try:
             self.material = read_material(config, wall_ms())
         except InvalidArgumentError as error:
@@ -160,7 +177,7 @@ class NodeTls:
         """
         marks = marks_of(self._paths)
         if marks != self._seen:
-            self._seen, self._fault = marks, ""
+            self._seen, self.fault = marks, ""
         elif marks != self._marks:
             self._reload(marks)
         self._warn_of_expiry()
@@ -171,12 +188,12 @@ class NodeTls:
         except InvalidArgumentError as error:
             # Log each error only once. The load is retried on every poll, because a certificate
             # that is not valid yet may become valid.
-            if error.message != self._fault:
-                self._fault = error.message
+            if error.message != self.fault:
+                self.fault = error.message
                 self.reloads_failed += 1
                 log.error("the changed TLS files are not used: %s", error.message)
             return
-        self._marks = marks
+        self._marks, self.fault = marks, ""
         self.reloads += 1
         self._warned_ms = 0
         facts = self.material.facts

@@ -8,17 +8,20 @@ from __future__ import annotations
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.request import ApiRequest, note_changed, noted
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed, noted
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
+_VERSIONS_S = 5.0
 _COMMAND_MS = 15_000
 """The command timeout, long enough for a controller election and a metadata log commit."""
 
 
-async def status(context: ApiContext, _request: ApiRequest) -> Answer:
-    """Return a summary of the cluster's status."""
+async def status(context: ApiContext, request: ApiRequest) -> Answer:
+    """Return a summary of the cluster's status, and its health."""
+    is_admin = context.access is None or context.access.is_admin(request.scope.get(WHO))
+    health = await context.backend.health(is_admin=is_admin)
     found = context.backend.cluster_status(shards=False)
     body = bodies.Cluster(
         cluster_id=found.cluster_id.hex(),
@@ -40,12 +43,16 @@ async def status(context: ApiContext, _request: ApiRequest) -> Answer:
         shards_unavailable=found.shards_unavailable,
         shards_below_copies=found.shards_below_copies,
         moves=found.moves,
+        health=health.word,
+        sentence=health.sentence,
+        findings=[bodies.HealthFinding.model_validate(each.document()) for each in health.findings],
     )
     return Answer(body)
 
 
 async def nodes(context: ApiContext, _request: ApiRequest) -> Answer:
     """Return all nodes."""
+    versions = (await context.backend.health(is_admin=False, wait_s=_VERSIONS_S)).versions
     found = context.backend.cluster_status(shards=False)
     body = bodies.ClusterNodes(
         map_version=found.map_version,
@@ -62,6 +69,7 @@ async def nodes(context: ApiContext, _request: ApiRequest) -> Answer:
                 primaries=node.primaries,
                 holds=node.holds,
                 in_sync=node.in_sync,
+                version=versions.get(node.node_id, ""),
             )
             for node in found.nodes
         ],

@@ -334,7 +334,8 @@ class Configuration(Approving, ReleaseCalls):
         """Re-encrypt the secret versions of all namespaces with the first key in the nodes' list.
 
         Returns the number of re-encrypted versions; `on_progress` receives the running count.
-        Idempotent. Requires the right `admin`.
+        Idempotent. Requires the right `admin`. Each node uses its own first key, so success does
+        not show that other keys are unneeded: `ss-govern config rotate-key` verifies that.
         """
         done = 0
 

@@ -1,0 +1,125 @@
+"""Findings, and the verdict that follows from them.
+
+Invariant: only `detail` may hold paths, fingerprints or the values of settings, because every
+reader of the cluster's status sees the rest of a finding that changes the verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple
+
+from ssgovern.health.wording import WORDING
+from ssgovern.wire.pb import health_pb2
+
+Level = Literal["bad", "degraded", "warning", "advice"]
+"""`bad`: requests fail. `degraded`: they soon may. `warning`: a mistake that leaves the verdict
+unchanged. `advice`: possibly intended.
+"""
+LEVELS: tuple[Level, ...] = ("bad", "degraded", "warning", "advice")
+Verdict = Literal["good", "degraded", "bad"]
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One thing that is wrong, and what to do. `check` is a stable name for programs."""
+
+    check: str
+    level: Level
+    problem: str
+    remedy: str
+    detail: str = ""
+    nodes: tuple[int, ...] = ()
+    chinese: tuple[str, str] | None = field(default=None, compare=False)
+
+    @property
+    def changes_verdict(self) -> bool:
+        """Whether the cluster is not good."""
+        return self.level in ("bad", "degraded")
+
+    def said(self, language: str) -> tuple[str, str]:
+        """Return the problem and the remedy in `en` or `zh`. A remedy may have several lines."""
+        return self.chinese if language == "zh" and self.chinese else (self.problem, self.remedy)
+
+    def document(self) -> dict[str, object]:
+        """Return the finding as a JSON object. Keys are stable."""
+        names = ("check", "level", "problem", "remedy", "detail")
+        return {name: getattr(self, name) for name in names} | {"nodes": list(self.nodes)}
+
+
+def found(
+    wording: str, level: Level, nodes: Iterable[int] = (), detail: str = "", **values: object
+) -> Finding:
+    """Word a finding in both languages. The part of `wording` before a dot names the check."""
+    ids = tuple(sorted(set(nodes)))
+    values |= {"nodes": named(ids), "ids": "、".join(map(str, ids))}
+    problem, remedy, *chinese = (text.format(**values) for text in WORDING[wording])
+    check = wording.partition(".")[0]
+    return Finding(check, level, problem, remedy, detail, ids, (chinese[0], chinese[1]))
+
+
+def named(nodes: Iterable[int]) -> str:
+    """Return `node 1` or `nodes 1, 2`."""
+    ids = sorted(set(nodes))
+    return f"{'node' if len(ids) == 1 else 'nodes'} {', '.join(map(str, ids))}"
+
+
+def grouped(values: Mapping[int, str]) -> dict[str, list[int]]:
+    """Return the nodes that have each value."""
+    groups: dict[str, list[int]] = {}
+    for node, value in sorted(values.items()):
+        groups.setdefault(value, []).append(node)
+    return groups
+
+
+def by_node(values: Mapping[int, str]) -> str:
+    """Return `nodes 1, 2: a; node 3: b`."""
+    return "; ".join(f"{named(ids)}: {value or 'none'}" for value, ids in grouped(values).items())
+
+
+class Health(NamedTuple):
+    """A cluster's verdict, its reasons in one sentence, and all findings, the gravest first."""
+
+    word: Verdict
+    sentence: str
+    findings: tuple[Finding, ...]
+    versions: Mapping[int, str]
+    """The software version of each node that answered."""
+
+
+def rated(findings: Iterable[Finding], versions: Mapping[int, str], if_good: str) -> Health:
+    """Return the verdict. `if_good` is the sentence of a good cluster."""
+    ordered = tuple(sorted(findings, key=lambda each: LEVELS.index(each.level)))
+    reasons = dict.fromkeys(each.problem for each in ordered if each.changes_verdict)
+    if not reasons:
+        return Health("good", if_good, ordered, versions)
+    word: Verdict = "bad" if ordered[0].level == "bad" else "degraded"
+    return Health(word, ", ".join(reasons), ordered, versions)
+
+
+def to_wire(finding: Finding) -> health_pb2.HealthFinding:
+    """Convert a finding to its wire form, which is in English."""
+    return health_pb2.HealthFinding(
+        check=finding.check,
+        level=finding.level,
+        problem=finding.problem,
+        remedy=finding.remedy,
+        detail=finding.detail,
+        nodes=finding.nodes,
+    )
+
+
+def from_wire(messages: Sequence[health_pb2.HealthFinding]) -> list[Finding]:
+    """Convert findings from their wire form. An unknown level counts as a warning."""
+    return [
+        Finding(
+            each.check,
+            next((level for level in LEVELS if level == each.level), "warning"),
+            each.problem,
+            each.remedy,
+            each.detail,
+            tuple(each.nodes),
+        )
+        for each in messages
+    ]

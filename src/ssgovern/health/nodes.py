@@ -1,0 +1,202 @@
+"""The checks of the nodes' own facts: keys, certificates, clocks, disks, links and settings.
+
+Invariants: a node that does not answer is bad news, but one that is merely older is not. No state
+that an upgrade, a rotation or a rolling change of settings passes through changes the verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+
+from ssgovern import limits
+from ssgovern.health.findings import Finding, by_node, found, grouped
+from ssgovern.wire.pb.health_pb2 import CertificateFacts, NodeFacts, NodeReport
+
+Facts = Mapping[int, NodeFacts]
+
+_SKEW_MS_MAX = 2_000
+_FREE_BYTES_MIN = 512 << 20
+"""Twice the size at which the log is compacted by default."""
+_CERTIFICATE_LEFT_MS_MIN = 15 * 60_000
+_FULL_SHARE = 0.9
+_MAY_DIFFER = (
+    *("node.*", "listen.*", "log.*", "storage.*", "data_dir", "processes", "*_file", "*.host"),
+    *("*.advertise", "*.ca", "tls.cert", "tls.key", "http.public_url", "telemetry.start"),
+    *("telemetry.dir", "telemetry.*_port", "telemetry.*_bytes", "cluster.join"),
+    # These count only when a cluster is founded.
+    *("cluster.copies", "cluster.min_in_sync"),
+    # These have checks of their own.
+    *("cluster.secret", "config.keys"),
+)
+
+
+def facts_of(reports: Sequence[NodeReport]) -> dict[int, NodeFacts]:
+    """Return the facts of the nodes that have reported all of theirs."""
+    return {each.node_id: each.facts for each in reports if not (each.error or each.is_older)}
+
+
+def versions_of(reports: Sequence[NodeReport]) -> dict[int, str]:
+    """Return the software version of each node that has answered."""
+    return {each.node_id: each.facts.status.version for each in reports if not each.error}
+
+
+def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[Finding]:
+    """Check the reports. `live` are the nodes that the controller counts as live."""
+    facts = facts_of(reports)
+    yield from _links(reports, facts, live)
+    yield from check_keys(facts)
+    yield from _certificates(facts)
+    yield from _clocks([each for each in reports if each.node_id in facts])
+    for report in reports:
+        if not report.error:
+            yield from _resources(report.node_id, report.facts, is_older=report.is_older)
+    yield from _secrets(facts)
+    yield from _settings(facts)
+    if len(grouped(versions := versions_of(reports))) > 1:
+        yield found("versions-differ", "advice", detail=by_node(versions))
+    if older := [each.node_id for each in reports if each.is_older]:
+        yield found("not-checked", "advice", older)
+
+
+def _links(reports: Sequence[NodeReport], facts: Facts, live: Sequence[int]) -> Iterator[Finding]:
+    failures: dict[int, dict[int, str]] = {}
+    for source, each in facts.items():
+        for link in each.links:
+            if link.failure:
+                failures.setdefault(link.node_id, {})[source] = link.failure
+    for node, why in sorted(failures.items()):
+        detail = f"from {by_node(why)}"
+        if node in live:
+            yield found("unreachable", "degraded", [node], detail)
+        else:
+            yield found("unreachable.away", "warning", [node], detail)
+    for report in reports:
+        if report.error and report.node_id in live and report.node_id not in failures:
+            yield found("no-answer", "degraded", [report.node_id], report.error)
+
+
+def check_keys(facts: Facts) -> Iterator[Finding]:
+    """Check that every node can decrypt what is stored, and what any node would encrypt."""
+    held = {node: list(each.keys.held) for node, each in facts.items()}
+    used = {key for each in facts.values() for key in each.keys.used}
+    first = {keys[0] for keys in held.values() if keys}
+    detail = "key ids of " + by_node({node: " ".join(keys) for node, keys in held.items()})
+    if lacking := [node for node, keys in held.items() if not used <= set(keys)]:
+        yield found("keys-missing", "bad", lacking, f"{detail}; in use: {' '.join(sorted(used))}")
+    elif any(keys and not first <= set(keys) for keys in held.values()):
+        yield found("keys-differ", "degraded", detail=detail)
+    elif first and not all(held.values()):
+        # Nodes get their first key by restarts, one at a time.
+        yield found("keys-differ", "warning", detail=detail)
+    elif len({tuple(keys) for keys in held.values()}) > 1:
+        yield found("keys-differ.rotating", "warning", detail=detail)
+
+
+def _certificates(facts: Facts) -> Iterator[Finding]:
+    ending: dict[str, dict[int, tuple[int, str]]] = {}
+    for node, each in facts.items():
+        for position, certificate in enumerate(each.certificates):
+            left_ms = certificate.not_after_ms - each.answered_ms
+            if left_ms <= _renewal_due_ms(certificate):
+                wording = "certificate-expiry" + (".issuer" if position else "")
+                wording += ".over" if left_ms <= 0 else ""
+                ending.setdefault(wording, {})[node] = left_ms, certificate.subject
+    for wording, nodes in ending.items():
+        yield found(
+            wording,
+            "bad" if wording.endswith(".over") else "degraded",
+            nodes,
+            by_node({node: subject for node, (_, subject) in nodes.items()}),
+            left=span(min(nodes.values())[0]),
+        )
+
+
+def _renewal_due_ms(certificate: CertificateFacts) -> float:
+    """Short-lived certificates are routinely renewed when a third or half of their life is left."""
+    quarter_ms = (certificate.not_after_ms - certificate.not_before_ms) / 4
+    warn_ms = min(limits.TLS_EXPIRY_WARN_DAYS * 86_400_000, quarter_ms)
+    return max(warn_ms, _CERTIFICATE_LEFT_MS_MIN)
+
+
+def _clocks(reports: Sequence[NodeReport]) -> Iterator[Finding]:
+    """Compare each clock with the median. A slow response widens the bounds, and is no skew."""
+    ordered = sorted(reports, key=lambda each: each.ahead_ms_min + each.ahead_ms_max)
+    for report in reports:
+        median = ordered[(len(ordered) - 1) // 2]
+        ahead_ms = report.ahead_ms_min - median.ahead_ms_max
+        behind_ms = median.ahead_ms_min - report.ahead_ms_max
+        if (skew_ms := max(ahead_ms, behind_ms)) > _SKEW_MS_MAX:
+            wording = "clock-skew.ahead" if ahead_ms > 0 else "clock-skew.behind"
+            yield found(wording, "degraded", [report.node_id], by=span(skew_ms), of=median.node_id)
+
+
+def _resources(node: int, facts: NodeFacts, *, is_older: bool) -> Iterator[Finding]:
+    status = facts.status
+    if status.writes_refused:
+        yield found("disk-full", "bad", [node], status.writes_refused)
+    if is_older:
+        return
+    if facts.disk_fault:
+        yield found("disk-unusable", "degraded", [node], facts.disk_fault)
+    elif facts.disk_free_bytes < _FREE_BYTES_MIN and not status.writes_refused:
+        yield found(
+            "disk-full.soon", "degraded", [node], status.data_dir, free=facts.disk_free_bytes >> 20
+        )
+    if facts.slow:
+        yield found("node-slow", "degraded", [node])
+    usable = facts.descriptors_max - limits.DESCRIPTORS_LAST
+    if facts.descriptors_max and facts.descriptors_open >= usable * _FULL_SHARE:
+        detail = f"{facts.descriptors_open} of {facts.descriptors_max}"
+        yield found("descriptors", "degraded", [node], detail)
+    most = int(facts.settings.get("limits.connections_max", limits.CONNECTIONS_MAX))
+    if status.connections >= most * _FULL_SHARE:
+        yield found("connections", "degraded", [node], f"{status.connections} of {most}")
+    for key, why in sorted(facts.rejected_files.items()):
+        yield found("file-rejected", "degraded", [node], why, key=key)
+
+
+def _secrets(facts: Facts) -> Iterator[Finding]:
+    marks = {node: " ".join(each.secrets.marks) for node, each in facts.items()}
+    if len(grouped(marks)) > 1:
+        yield found("secrets-differ", "warning", detail=f"fingerprints of {by_node(marks)}")
+
+
+def _settings(facts: Facts) -> Iterator[Finding]:
+    # A machine's further processes derive their settings from its first, which has the lowest id.
+    machines: dict[str | int, int] = {}
+    for node, each in sorted(facts.items()):
+        machines.setdefault(each.settings.get("node.machine") or node, node)
+    settings = {node: facts[node].settings for node in machines.values()}
+    for key in sorted({key for each in settings.values() for key in each}):
+        if any(fnmatchcase(key, pattern) for pattern in _MAY_DIFFER):
+            continue
+        values = {node: each[key] for node, each in settings.items() if _applies(key, each)}
+        if key.endswith(".port"):
+            values = {node: "off" if port == "0" else "on" for node, port in values.items()}
+        if len({_comparable(value) for value in values.values()}) > 1:
+            yield found("settings-differ", "warning", detail=by_node(values), key=key)
+
+
+def _applies(key: str, settings: Mapping[str, str]) -> bool:
+    """Whether a node knows a setting, and runs the part that uses it."""
+    section = key.partition(".")[0]
+    if key not in settings or (key == "cluster.candidates" and not settings[key]):
+        return False
+    if section == "telemetry":
+        return settings.get("telemetry.start") == "always"
+    if section == "sso":
+        return settings.get("http.port") != "0"
+    return key.endswith(".port") or settings.get(f"{section}.port") != "0"
+
+
+def _comparable(value: str) -> frozenset[str]:
+    return frozenset(part.strip() for part in value.split(","))
+
+
+def span(ms: float) -> str:
+    """Format a duration in one unit, which reads the same in both languages."""
+    for unit, size_ms in (("d", 86_400_000), ("h", 3_600_000), ("min", 60_000)):
+        if abs(ms) >= 2 * size_ms:
+            return f"{round(abs(ms) / size_ms)} {unit}"
+    return f"{round(abs(ms) / 1000)} s"

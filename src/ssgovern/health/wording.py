@@ -1,0 +1,350 @@
+"""The problem and the remedy of each finding of the verdict: in English, then in Chinese.
+
+`{nodes}` is `node 1` or `nodes 1, 2`, and `{ids}` the bare ids.
+"""
+
+from __future__ import annotations
+
+_BELOW = "{shards} below {copies} copies", "{n} 个分片的同步副本少于 {copies} 份"
+_TOO_FEW = (
+    (
+        "{wanted} need as many {unit}s, {staying} available: start another one"
+        " (`ss-govern cluster join`), or `ss-govern cluster settings {fewer}`."
+    ),
+    (
+        "{copies} 份副本需要同样多的机器，目前只有 {staying} 台：再启动一个节点"
+        "（`ss-govern cluster join`），或运行 `ss-govern cluster settings {fewer}`。"
+    ),
+)
+_UNSERVED = "{shards} served by nobody", "{n} 个分片没有主副本"
+_AWAY = "{nodes} away", "节点 {ids} 已失联"
+_RENEW = (
+    "replace the files of tls.cert and tls.key; nodes reload them without a restart.",
+    "替换 tls.cert 和 tls.key 的文件；节点会自动重新加载，无需重启。",
+)
+_RENEW_ISSUER = (
+    "add a new CA to tls.ca on every node and client, then issue the certificates again.",
+    "先把新的 CA 加入每个节点和客户端的 tls.ca，再重新签发证书。",
+)
+_SYNCHRONIZE = (
+    (
+        "synchronize the clocks (chrony, systemd-timesyncd): tokens, certificates and telemetry"
+        " depend on them."
+    ),
+    "请同步时钟（chrony、systemd-timesyncd）：令牌、证书和遥测都依赖时钟。",
+)
+_FREE = (
+    "free space on the disk of data_dir, or enlarge it. Delete nothing inside data_dir.",
+    "清理或扩容 data_dir 所在的磁盘。不要删除 data_dir 中的任何文件。",
+)
+_SAME_KEYS = (
+    (
+        "put every key into config.keys_file on every node, in the same order. Discard no key"
+        " before `ss-govern config rotate-key` has succeeded."
+    ),
+    (
+        "把所有密钥按相同顺序写入每个节点的 config.keys_file。"
+        "在 `ss-govern config rotate-key` 成功之前，不要丢弃任何密钥。"
+    ),
+)
+
+_PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
+    # --- placement
+    "not-founded": (
+        ("not founded yet, {noun} {names} missing", "集群尚未建立，缺少候选节点 {names}"),
+        (
+            (
+                "start {noun} {listed}, with the same cluster.candidates and cluster.secret: a"
+                " cluster is founded by all its candidates together. If they are up, check their"
+                " logs: can all of them reach each other?"
+            ),
+            (
+                "用相同的 cluster.candidates 和 cluster.secret 启动候选节点 {ids}："
+                "集群由全部候选节点共同建立。如果它们已在运行，请查看日志，确认彼此可达。"
+            ),
+        ),
+    ),
+    "no-metadata": (
+        ("{nodes} hears no controller and knows no cluster yet", "节点 {ids} 尚未获得集群元数据"),
+        (
+            (
+                "wait for the election. If this lasts, the node's log names what it waits for: a"
+                " majority of the candidates must run at the addresses that the cluster knows."
+            ),
+            (
+                "请等待选举完成。如果持续如此，节点日志会说明它在等待什么："
+                "多数候选节点必须运行在集群已知的地址上。"
+            ),
+        ),
+    ),
+    "no-controller": (
+        ("{nodes} hears no controller", "节点 {ids} 联系不上控制器"),
+        (
+            (
+                "{needed} of the {candidates} must run and reach each other: {names}. Until then"
+                " reads work, but no shard moves. If they do, only {nodes} is cut off: ask"
+                " another one with --server."
+            ),
+            (
+                "{n} 个候选节点中须有 {needed} 个运行且彼此可达：{names}。在此之前可以读取，"
+                "但分片不会迁移。如果它们正常，则只是节点 {ids} 被隔离：请改问其他节点。"
+            ),
+        ),
+    ),
+    "not-placed": (
+        ("no shard has been placed yet", "尚未分配任何分片"),
+        (
+            "shards are placed shortly after the founding, once all candidates are up.",
+            "全部候选节点启动、集群建立后，很快就会分配分片。",
+        ),
+    ),
+    "shards-unavailable": (
+        _UNSERVED,
+        (
+            "a shard without a primary gets one within seconds; `cluster shards` shows which",
+            "分片会在几秒内获得新的主副本；`ss-govern cluster shards` 可列出这些分片。",
+        ),
+    ),
+    "shards-unavailable.away": (
+        _UNSERVED,
+        (
+            (
+                "start {names} again: no other node has the latest acknowledged writes. If it is"
+                " permanently lost, `ss-govern cluster unclean` shows the risk and promotes a"
+                " remaining node."
+            ),
+            (
+                "重新启动节点 {ids}：其他节点都没有最新的已确认写入。如果它已永久丢失，"
+                "`ss-govern cluster unclean` 会说明风险并提升一个剩余节点。"
+            ),
+        ),
+    ),
+    "writes-refused": (
+        (
+            "{shards} below the {least} copies writes need",
+            "{n} 个分片拒绝写入：同步副本少于 {least} 份",
+        ),
+        ("writes resume when enough copies are in sync.", "同步副本足够后，写入即恢复。"),
+    ),
+    "node-away": (
+        _AWAY,
+        (
+            (
+                "{nodes} ({name}) may come back: it then resumes its shards.{lost} If it never"
+                " does: `ss-govern cluster leave {ids}`."
+            ),
+            (
+                "节点 {ids}（{name}）回来后会继续承担其分片。"
+                "如果它不再回来：`ss-govern cluster leave {ids}`。"
+            ),
+        ),
+    ),
+    "node-away.candidate": (
+        _AWAY,
+        (
+            (
+                "{nodes} ({name}) is a candidate, so the cluster tolerates one failure fewer"
+                " while it is down.{lost} If it never comes back, replace it: `ss-govern cluster"
+                " candidates add NODE` and `remove {ids}`, then `ss-govern cluster leave {ids}`."
+            ),
+            (
+                "节点 {ids}（{name}）是候选节点，它停机期间集群少容忍一次故障。如果它不再回来，"
+                "请替换：`ss-govern cluster candidates add NODE` 和 `remove {ids}`，然后"
+                " `ss-govern cluster leave {ids}`。"
+            ),
+        ),
+    ),
+    "copies-missing": (
+        _BELOW,
+        (
+            "copies are being made; run `ss-govern cluster status` again in a moment.",
+            "正在复制副本，请稍后再看。",
+        ),
+    ),
+    "copies-missing.few": (_BELOW, _TOO_FEW),
+    "copies-missing.soon": (
+        (
+            "{wanted} are wanted, {able} can take them",
+            "要求 {copies} 份副本，只能存放 {staying} 份",
+        ),
+        _TOO_FEW,
+    ),
+    "copies-missing.no-node": (
+        ("no node can take a copy", "没有节点可以存放副本"),
+        ("start the nodes that are away.", "请启动失联的节点。"),
+    ),
+    "one-copy": (
+        ("each shard has only one copy", "每个分片只有一份副本"),
+        (
+            "the loss of one disk loses data: `ss-govern cluster settings {more}`.",
+            "损坏一块磁盘就会丢失数据：`ss-govern cluster settings {more}`。",
+        ),
+    ),
+    "candidates.even": (
+        ("{n} candidates", "候选节点有 {n} 个"),
+        (
+            "an even number of candidates adds no fault tolerance: {add}, or remove one.",
+            "偶数个候选节点不会提高容错能力：运行 {add}，或移除一个。",
+        ),
+    ),
+    "candidates.one": (
+        ("1 candidate", "只有 1 个候选节点"),
+        (
+            (
+                "{nodes} is the only candidate, a single point of failure: {add}, and one more:"
+                " three candidates survive the loss of one."
+            ),
+            (
+                "节点 {ids} 是唯一的候选节点，构成单点故障：运行 {add}，然后再加一个；"
+                "三个候选节点可容忍一个故障。"
+            ),
+        ),
+    ),
+    # --- the nodes' facts
+    "unreachable": (
+        ("{nodes} cannot be reached at its advertised address", "无法通过通告地址连接节点 {ids}"),
+        (
+            (
+                "check its listen.host and listen.advertise, the firewall, that its certificate"
+                " names that address, and that all nodes have the same tls.ca and cluster secret."
+            ),
+            (
+                "检查它的 listen.host、listen.advertise 和防火墙，确认其证书包含该地址，"
+                "且所有节点的 tls.ca 和集群密钥相同。"
+            ),
+        ),
+    ),
+    "unreachable.away": (
+        ("other nodes cannot connect to {nodes}", "其他节点无法连接节点 {ids}"),
+        (
+            "start it. If it runs, or exits at once, its log names the cause.",
+            "请启动它。如果它已在运行或启动后立即退出，其日志会说明原因。",
+        ),
+    ),
+    "no-answer": (
+        ("{nodes} does not answer", "节点 {ids} 无响应"),
+        (
+            "read its log: it may be restarting, overloaded, or at its limit of connections.",
+            "请查看其日志：它可能正在重启、过载，或连接数已达上限。",
+        ),
+    ),
+    "pending": (
+        ("the nodes have not been checked", "尚未完成对各节点的检查"),
+        ("try again in a moment.", "请稍后再试。"),
+    ),
+    "keys-missing": (
+        (
+            "stored secrets cannot be read at {nodes}: a key is missing",
+            "节点 {ids} 缺少密钥，无法读取已存储的机密配置",
+        ),
+        _SAME_KEYS,
+    ),
+    "keys-differ": (
+        ("the nodes have different keys for secrets", "各节点用于机密配置的密钥不一致"),
+        _SAME_KEYS,
+    ),
+    "keys-differ.rotating": (
+        ("a rotation of the keys for secrets is unfinished", "机密配置的密钥轮换尚未完成"),
+        _SAME_KEYS,
+    ),
+    "certificate-expiry": (
+        ("the certificate of {nodes} expires in {left}", "节点 {ids} 的证书将在 {left} 后过期"),
+        _RENEW,
+    ),
+    "certificate-expiry.over": (
+        ("the certificate of {nodes} has expired", "节点 {ids} 的证书已过期"),
+        _RENEW,
+    ),
+    "certificate-expiry.issuer": (
+        (
+            "the CA certificate of {nodes} expires in {left}",
+            "节点 {ids} 的 CA 证书将在 {left} 后过期",
+        ),
+        _RENEW_ISSUER,
+    ),
+    "certificate-expiry.issuer.over": (
+        ("the CA certificate of {nodes} has expired", "节点 {ids} 的 CA 证书已过期"),
+        _RENEW_ISSUER,
+    ),
+    "clock-skew.ahead": (
+        ("the clock of {nodes} is {by} ahead of node {of}", "节点 {ids} 的时钟比节点 {of} 快 {by}"),
+        _SYNCHRONIZE,
+    ),
+    "clock-skew.behind": (
+        ("the clock of {nodes} is {by} behind node {of}", "节点 {ids} 的时钟比节点 {of} 慢 {by}"),
+        _SYNCHRONIZE,
+    ),
+    "disk-full": (("the disk of {nodes} is full", "节点 {ids} 的磁盘已满"), _FREE),
+    "disk-full.soon": (
+        ("the disk of {nodes} has only {free} MiB free", "节点 {ids} 的磁盘只剩 {free} MiB"),
+        _FREE,
+    ),
+    "disk-unusable": (
+        ("the data directory of {nodes} is unusable", "节点 {ids} 的数据目录不可用"),
+        (
+            "restore the directory, its mount and its owner before the node restarts.",
+            "请在节点重启之前恢复该目录及其挂载和属主。",
+        ),
+    ),
+    "node-slow": (
+        ("{nodes} is too slow to lead shards", "节点 {ids} 过慢，已交出主副本"),
+        ("give it a faster disk or a core of its own.", "请为它提供更快的磁盘或独占的 CPU 核。"),
+    ),
+    "descriptors": (
+        ("{nodes} is running out of file descriptors", "节点 {ids} 的文件描述符即将耗尽"),
+        (
+            "raise LimitNOFILE= of its unit, or `ulimit -Hn`, and restart it.",
+            "调高其 systemd 单元的 LimitNOFILE= 或 `ulimit -Hn`，然后重启。",
+        ),
+    ),
+    "connections": (
+        ("{nodes} is near its limit of connections", "节点 {ids} 的连接数接近上限"),
+        (
+            "raise limits.connections_max, or add nodes.",
+            "调高 limits.connections_max，或增加节点。",
+        ),
+    ),
+    "file-rejected": (
+        ("{nodes} cannot use the changed file of {key}", "节点 {ids} 无法使用已更改的 {key} 文件"),
+        (
+            "repair the file now: the node works with the earlier content only until it restarts.",
+            "请立即修复该文件：节点重启后将无法再使用之前的内容。",
+        ),
+    ),
+    "secrets-differ": (
+        ("the nodes accept different cluster secrets", "各节点接受的集群密钥不一致"),
+        (
+            (
+                "copy one cluster.secret_file to every node; `ss-govern cluster secret --rotate`"
+                " leads through a rotation."
+            ),
+            (
+                "把同一个 cluster.secret_file 复制到每个节点；"
+                "`ss-govern cluster secret --rotate` 可引导完成轮换。"
+            ),
+        ),
+    ),
+    "settings-differ": (
+        ("{key} differs between nodes", "各节点的 {key} 不一致"),
+        (
+            "set the same value on every node, and restart them one at a time.",
+            "请在每个节点上设置相同的值，并逐个重启。",
+        ),
+    ),
+    "versions-differ": (
+        ("the nodes run different versions", "各节点的版本不一致"),
+        ("finish the upgrade, one node at a time.", "请逐个节点完成升级。"),
+    ),
+    "not-checked": (
+        (
+            "keys, certificates and clocks are not checked on the older {nodes}",
+            "节点 {ids} 版本较旧，未检查其密钥、证书和时钟",
+        ),
+        ("finish the upgrade, one node at a time.", "请逐个节点完成升级。"),
+    ),
+}
+
+WORDING = {
+    name: (problem[0], remedy[0], problem[1], remedy[1])
+    for name, (problem, remedy) in _PAIRS.items()
+}
