@@ -28,10 +28,13 @@ from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.following.watch import Reader, Target, Watch
+from ssgovern.client.operating.administration import status_from_wire
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.observed import EventPage, SessionPage
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
 from ssgovern.errors import SsGovernError, UnavailableError
+from ssgovern.health.findings import Finding, Health
+from ssgovern.health.placement import health_of
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import validation
@@ -534,6 +537,13 @@ class Site:
             for shard in range(256):
                 status.shards.add(shard=shard, epoch=1, primary=1, holders=[1], in_sync=[1])
         return status
+
+    findings: tuple[Finding, ...] = ()
+    """The findings from the nodes' facts."""
+
+    async def health(self, **_how: object) -> Health:
+        status = status_from_wire(self.cluster_status(shards=True))
+        return health_of(status, self.findings, {1: "1.0"})
 
     def metrics(self, accept: str) -> tuple[bytes, str]:
         return b"up 1\n", "text/plain"

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.rules.sdk.governor import GovernorObserver
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
+    from ssgovern.cli.doctor.visit import DoctorCheck
     from ssgovern.model import Demand, ServiceKey
     from ssgovern.node.config.keys import Section
     from ssgovern.node.lifecycle import RunContext
@@ -162,6 +163,8 @@ class Capability(Generic[Service, Settings]):
 
     facts: Component[Callable[[Service, NodeFacts], None]] = None
     """A function that adds the service's state to a node's facts for the health checks."""
+    doctor: Component[DoctorCheck] = None
+    """The capability's own checks, which `ss-govern doctor` runs with an admin's client."""
 
     def __post_init__(self) -> None:
         # Those packages also name their components as `module:attribute`.

@@ -49,6 +49,10 @@ _OPERATOR_COMMANDS = {
         "Show the audit log of changes and denied requests.",
     ),
     "status": ("ssgovern.cli.admin.status:status", "Show a node's state and counters."),
+    "doctor": (
+        "ssgovern.cli.doctor.command:doctor",
+        "Check a cluster; say what is wrong and what to do.",
+    ),
     "access": ("ssgovern.cli.admin.access:access", "Manage users, tokens and roles."),
     "login": ("ssgovern.cli.admin.login:login", "Sign on through the browser; save a token."),
     "logout": ("ssgovern.cli.admin.login:logout", "Delete the token that `login` has saved."),

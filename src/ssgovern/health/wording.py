@@ -235,16 +235,16 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
     "keys-missing": (
         (
             "stored secrets cannot be read at {nodes}: a key is missing",
-            "节点 {ids} 缺少密钥，无法读取已存储的机密配置",
+            "节点 {ids} 缺少密钥，无法读取已存储的密文配置",
         ),
         _SAME_KEYS,
     ),
     "keys-differ": (
-        ("the nodes have different keys for secrets", "各节点用于机密配置的密钥不一致"),
+        ("the nodes have different keys for secrets", "各节点用于密文配置的密钥不一致"),
         _SAME_KEYS,
     ),
     "keys-differ.rotating": (
-        ("a rotation of the keys for secrets is unfinished", "机密配置的密钥轮换尚未完成"),
+        ("a rotation of the keys for secrets is unfinished", "密文配置的密钥轮换尚未完成"),
         _SAME_KEYS,
     ),
     "certificate-expiry": (

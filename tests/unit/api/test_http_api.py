@@ -28,6 +28,7 @@ from ssgovern.api.http.problems import STATUSES
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.errors import DeadlineExceededError, ErrorCode
+from ssgovern.health.findings import found as finding_of
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.wire.frames import MessageType
 
@@ -386,6 +387,11 @@ def test_a_replica_serves_reads(site: Site) -> None:
 def test_cluster_status_has_three_views(site: Site) -> None:
     """Cluster status is available as a summary, by node and by shard."""
     assert site.ask("/api/v1/cluster").json()["nodes_live"] == 1
+    assert site.ask("/api/v1/cluster/nodes").json()["nodes"][0]["version"] == "1.0"
+    site.findings = (finding_of("disk-full", "bad", [1]),)
+    summary = site.ask("/api/v1/cluster").json()
+    assert (summary["health"], summary["sentence"]) == ("bad", "the disk of node 1 is full")
+    assert summary["findings"][0]["check"] == "disk-full"
     assert site.ask("/api/v1/cluster/nodes").json()["nodes"][0]["name"] == "site"
     shards = site.ask("/api/v1/cluster/shards").json()["shards"]
     assert [each["shard"] for each in shards] == list(range(256))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
+    import ssgovern.capabilities.registry.doctor
     import ssgovern.capabilities.registry.http
     import ssgovern.capabilities.registry.native
     import ssgovern.cli.run.command
@@ -32,6 +33,7 @@ def _describe() -> Capability[None, None]:
         },
         handlers=lambda: here.native.HANDLERS,
         http=lambda: here.http.OPERATIONS,
+        doctor=lambda: here.doctor.check,
         commands={
             "register": (
                 lambda: cli.services.instances.register,

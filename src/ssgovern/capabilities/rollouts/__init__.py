@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rollouts.changes
     import ssgovern.capabilities.rollouts.commands.rollout
     import ssgovern.capabilities.rollouts.console
+    import ssgovern.capabilities.rollouts.doctor
     import ssgovern.capabilities.rollouts.http
     import ssgovern.capabilities.rollouts.native
     import ssgovern.capabilities.rollouts.service
@@ -32,6 +33,7 @@ def _describe() -> Capability[here.service.RolloutService, None]:
         http=lambda: here.http.OPERATIONS,
         console=lambda: here.console.CONSOLE,
         changes=lambda: here.changes.SOURCE,
+        doctor=lambda: here.doctor.check,
         commands={
             "rollout": (
                 lambda: here.commands.rollout.rollout,

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.commands.consumers
     import ssgovern.capabilities.rules.commands.rules
     import ssgovern.capabilities.rules.console
+    import ssgovern.capabilities.rules.doctor
     import ssgovern.capabilities.rules.http.operations
     import ssgovern.capabilities.rules.java.serving
     import ssgovern.capabilities.rules.language.items
@@ -33,6 +34,7 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
         derived_items=lambda: here.java.serving.JavaItems,
         console=lambda: here.console.CONSOLE,
         http=lambda: here.http.operations.OPERATIONS,
+        doctor=lambda: here.doctor.check,
         commands={
             "rules": (
                 lambda: here.commands.rules.rules,

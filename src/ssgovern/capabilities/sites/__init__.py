@@ -9,6 +9,7 @@ from ssgovern.capability import Capability, LazyModule
 if TYPE_CHECKING:
     import ssgovern.capabilities.sites.commands
     import ssgovern.capabilities.sites.console
+    import ssgovern.capabilities.sites.doctor
 
     here = ssgovern.capabilities.sites
 else:
@@ -19,6 +20,7 @@ def _describe() -> Capability[None, None]:
     return Capability(
         "sites",
         console=lambda: here.console.CONSOLE,
+        doctor=lambda: here.doctor.check,
         commands={
             "sites": (
                 lambda: here.commands.sites,

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.commands.queries
     import ssgovern.capabilities.telemetry.commands.telemetry
     import ssgovern.capabilities.telemetry.console
+    import ssgovern.capabilities.telemetry.doctor
     import ssgovern.capabilities.telemetry.http
     import ssgovern.capabilities.telemetry.native
     import ssgovern.capabilities.telemetry.rights
@@ -46,6 +47,7 @@ def _describe() -> Capability[here.service.TelemetryService, here.settings.Telem
         http=lambda: here.http.OPERATIONS,
         console=lambda: here.console.CONSOLE,
         governor_observer=lambda: here.sdk.reporter.report_for,
+        doctor=lambda: here.doctor.check,
         commands={
             "telemetry": (
                 lambda: here.commands.telemetry.telemetry,

@@ -9,6 +9,7 @@ from ssgovern.capability import Capability, LazyModule
 if TYPE_CHECKING:
     import ssgovern.capabilities.transactions.commands
     import ssgovern.capabilities.transactions.console
+    import ssgovern.capabilities.transactions.doctor
     import ssgovern.capabilities.transactions.http
     import ssgovern.capabilities.transactions.log
     import ssgovern.capabilities.transactions.metrics
@@ -43,6 +44,7 @@ def _describe() -> Capability[here.service.TransactionService, here.settings.Tra
         http=lambda: here.http.OPERATIONS,
         console=lambda: here.console.CONSOLE,
         metrics=lambda: here.metrics.families,
+        doctor=lambda: here.doctor.check,
         commands={
             "transactions": (
                 lambda: here.commands.transactions,

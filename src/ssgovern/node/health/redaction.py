@@ -15,7 +15,7 @@ from pathlib import Path
 
 from ssgovern.node.config.keys import ConfigKey, ServerConfig, config_keys
 
-FINGERPRINT = "fingerprint "
+_FINGERPRINT = re.compile(r"\(fingerprint \w+\)$")
 _WARNINGS_KEPT = 200
 _WARNING_CHARS_MAX = 500
 _HASHED = ("access.admin_token_hash",)
@@ -49,7 +49,12 @@ def _shown(key: ConfigKey, config: ServerConfig) -> str:
         return text
     # Two bytes tell values apart, and are too few to confirm a guess.
     mark = hmac.digest(text.encode(), b"ss-govern mark of a setting", "sha256")[:2].hex()
-    return f"{shown} ({FINGERPRINT}{mark})".lstrip()
+    return f"{shown} (fingerprint {mark})".lstrip()
+
+
+def without_fingerprint(shown: str) -> str:
+    """Return a value of `settings_of` for readers outside the company."""
+    return _FINGERPRINT.sub("(withheld)", shown)
 
 
 class RecentWarnings(logging.Handler):

@@ -1,0 +1,110 @@
+"""`doctor`'s checks of the collectors and of alarms."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Iterator
+from functools import partial
+
+from ssgovern.capabilities.rules.doctor import documents
+from ssgovern.capabilities.telemetry.alarms.bodies import AlarmOverview
+from ssgovern.capabilities.telemetry.answers import CollectorList, CollectorState
+from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.cli.doctor.reaching import why_closed
+from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.client.connecting.addresses import parse_addresses
+from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.client.registry import Registry
+from ssgovern.health.findings import Finding, Level, by_node, named
+from ssgovern.model import NodeId
+from ssgovern.model.hosts import is_loopback
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_ASKING_NODES_MAX = 8
+_QUERY_S = 15.0
+_READ_ITS_LOG = "read its log; check telemetry.host, telemetry.advertise and its certificate."
+
+
+async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
+    """Query the collectors through several nodes, because each node dials them itself."""
+    registry = visit.namespaces[0]
+    nodes = registry.capability("telemetry").live_nodes()[:_ASKING_NODES_MAX]
+    answers, errors = split_errors(await ask_nodes(nodes, partial(_collectors, registry)))
+    if not answers and all(each.message == NO_COLLECTOR for each in errors.values()):
+        yield await _no_collector(visit)
+        return
+    failed: dict[int, str] = {node: error.message for node, error in errors.items()}
+    for node, answer in answers.items():
+        if answer.missing:
+            failed[node] = ", ".join(f"{each.id}: {each.reason}" for each in answer.missing)
+    if failed:
+        problem = f"a collector cannot be queried through {named(failed)}"
+        yield Finding("collector", "warning", problem, _READ_ITS_LOG, by_node(failed))
+    collectors = {each.id: each for answer in answers.values() for each in answer.collectors}
+    for collector in collectors.values():
+        for finding in _of_collector(collector):
+            yield finding
+        async for finding in _of_ports(collector, spans_machines=visit.spans_machines):
+            yield finding
+    for each in visit.namespaces if collectors else ():
+        async for finding in _of_alarms(each):
+            yield finding
+
+
+async def _collectors(registry: Registry, node: NodeId) -> CollectorList:
+    query = json.dumps({"namespace": registry.namespace}).encode()
+    request = pb.TelemetryQueryRequest(kind="status", query_json=query)
+    answer = await registry.capability("telemetry").ask_node(
+        node, "query", request, pb.TelemetryQueryResponse, timeout=_QUERY_S
+    )
+    return CollectorList.model_validate_json(answer.answer_json)
+
+
+async def _no_collector(visit: DoctorVisit) -> Finding:
+    is_wanted = any(each.settings["telemetry.start"] == "always" for each in visit.facts.values())
+    for registry in visit.namespaces:
+        is_wanted = is_wanted or "alarm" in [name.kind async for _, name in documents(registry)]
+    level: Level = "warning" if is_wanted else "advice"
+    problem = "no collector runs, so there is no telemetry and no alarm fires"
+    remedy = 'install `ss-govern[telemetry]`, and set telemetry.start = "always" on one node.'
+    return Finding("collector", level, problem, remedy)
+
+
+def _of_collector(collector: CollectorState) -> Iterator[Finding]:
+    name, see = f"the collector {collector.id}", "see `ss-govern telemetry status`."
+    if collector.problem:
+        problem = f"{name} cannot store everything"
+        yield Finding("collector", "warning", problem, see, collector.problem)
+    if reasons := sorted({each.why for each in collector.losses} - {"cut", "merged", "ignored"}):
+        problem = f"{name} has lost or altered data"
+        yield Finding("collector-losses", "advice", problem, see, ", ".join(reasons))
+
+
+async def _of_ports(collector: CollectorState, *, spans_machines: bool) -> AsyncIterator[Finding]:
+    for address in filter(None, (collector.http_address, collector.grpc_address)):
+        (host, port), *_ = parse_addresses(address)
+        name = f"the collector {collector.id} at {address}"
+        if is_loopback(host):
+            if spans_machines:
+                remedy = "set telemetry.host, or telemetry.advertise."
+                yield Finding("collector", "warning", f"no other machine reaches {name}", remedy)
+            return
+        if why := await why_closed(host, port):
+            problem = f"{name} cannot be reached from this machine"
+            remedy = "check telemetry.advertise, and open the port for the services."
+            yield Finding("port-closed", "advice", problem, remedy, why)
+
+
+async def _of_alarms(registry: Registry) -> AsyncIterator[Finding]:
+    request = pb.AlarmsRequest(request_json=json.dumps({"namespace": registry.namespace}).encode())
+    answer = await registry.capability("telemetry").ask(
+        "alarms", request, pb.TelemetryQueryResponse, repeatable=True
+    )
+    alarms = AlarmOverview.model_validate_json(answer.answer_json)
+    see = f"see `ss-govern alarms list -n {registry.namespace}`."
+    if alarms.problems:
+        problem = f"alarms in {registry.namespace} are not all evaluated or delivered"
+        yield Finding("alarms", "warning", problem, see, "; ".join(alarms.problems))
+    elif alarms.rules and not alarms.receivers:
+        problem = f"alarms in {registry.namespace} reach nobody"
+        yield Finding("alarms", "advice", problem, "set telemetry.receivers_file.")

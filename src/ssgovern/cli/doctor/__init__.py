@@ -1,0 +1,1 @@
+"""`ss-govern doctor` (ADR 64)."""

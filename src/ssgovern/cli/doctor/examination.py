@@ -1,0 +1,147 @@
+"""Runs all of `doctor`'s checks. Invariant: a check that cannot run is itself a fault."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field, replace
+from statistics import median_low
+
+from ssgovern.capability import with_component
+from ssgovern.cli.cluster.health import ask_health, status_of
+from ssgovern.cli.connection import connected
+from ssgovern.cli.doctor import reaching
+from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit, ask_every_node
+from ssgovern.cli.options import Target
+from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.client.registry import Registry
+from ssgovern.client.values import ClusterStatus
+from ssgovern.controller.access import BUILT_IN
+from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
+from ssgovern.health.checklist import check_access, check_list
+from ssgovern.health.findings import LEVELS, Finding, Health, from_wire
+from ssgovern.health.nodes import facts_of, span
+from ssgovern.health.placement import health_of
+from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import health_pb2 as pb
+from ssgovern.wire.pb import native_pb2
+
+_NAMESPACES_MAX = 100
+_OWN_SKEW_MS_MAX = 60_000
+
+
+@dataclass(slots=True)
+class Examination:
+    """All that `doctor` has learnt. `status` and `health` are None if no node answered."""
+
+    findings: list[Finding]
+    status: ClusterStatus | None = None
+    health: Health | None = None
+    reports: list[pb.NodeReport] = field(default_factory=list)
+
+    @property
+    def faults(self) -> int:
+        """The number of findings that are more than advice."""
+        return sum(each.level != "advice" for each in self.findings)
+
+
+async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
+    """Examine the cluster to which most of the target's addresses lead."""
+    given = await reaching.reach_all(target, reaching.given_addresses(target))
+    clusters = Counter(each.cluster_id for each in given if not each.failed)
+    if not clusters:
+        return Examination([replace(e.finding("given with --server"), level="bad") for e in given])
+    cluster_id = max(clusters, key=lambda each: (bool(each), clusters[each]))
+    servers = [e.address for e in given if not e.failed and e.cluster_id == cluster_id]
+    async with connected(replace(target, server=",".join(servers))) as registry:
+        found, is_admin = await _ask_nodes(registry, depth)
+        status, facts = found.status, facts_of(found.reports)
+        assert status is not None, "a node has answered"
+        known = {each.address for each in given}
+        # A node that stands alone advertises no address.
+        advertised = [n.address for n in status.nodes if n.live and n.address not in known]
+        others = await reaching.reach_all(target, filter(None, advertised))
+        found.findings += reaching.check_reached(status, given, others)
+        found.findings += await reaching.check_other_ports(status, facts)
+        if is_admin and status.nodes:
+            found.findings += check_list(status, facts)
+            found.findings += await _check_contents(registry, status, found)
+    found.findings.sort(key=lambda each: LEVELS.index(each.level))
+    return found
+
+
+async def _ask_nodes(registry: Registry, depth: pb.HealthDepth) -> tuple[Examination, bool]:
+    denied = []
+    try:
+        answer = await ask_health(registry, depth)
+    except PermissionDeniedError as error:
+        answer = await ask_health(registry, pb.HEALTH_VERDICT)
+        problem, remedy = "most checks need the right admin", "pass an admin's token."
+        denied.append(Finding("not-checked", "warning", problem, remedy, error.message))
+    status = await status_of(registry)
+    health = health_of(status, from_wire(answer.findings), dict(answer.versions))
+    findings = [*health.findings, *denied]
+    if facts := facts_of(answer.reports):
+        ahead_ms = time.time() * 1000 - median_low(each.answered_ms for each in facts.values())
+        if abs(ahead_ms) > _OWN_SKEW_MS_MAX:
+            problem = f"the nodes' clocks and this machine's differ by {span(ahead_ms)}"
+            findings.append(Finding("clock-skew", "warning", problem, "synchronize them."))
+    return Examination(findings, status, health, list(answer.reports)), not denied
+
+
+async def _check_contents(
+    registry: Registry, status: ClusterStatus, found: Examination
+) -> list[Finding]:
+    facts = facts_of(found.reports)
+    times = [each.answered_ms for each in facts.values()] or [int(time.time() * 1000)]
+    try:
+        names = await _namespaces(registry)
+    except SsGovernError as error:
+        return [_not_checked("namespaces", error)]
+    clients = [registry._scoped(name, None) for name in names[:_NAMESPACES_MAX]]
+    visit = DoctorVisit(clients, status, facts, median_low(times))
+    checks: dict[str, DoctorCheck] = {"access": _access}
+    checks |= {c.name or "registry": check for c, check in with_component(lambda c: c.doctor)}
+    async with TaskGroup() as group:
+        tasks = [group.create_task(_run(name, check, visit)) for name, check in checks.items()]
+    findings = [finding for task in tasks for finding in task.result()]
+    if len(names) > _NAMESPACES_MAX:
+        problem = f"only {_NAMESPACES_MAX} namespaces were checked"
+        findings.append(Finding("not-checked", "advice", problem, "name another one with -n."))
+    return findings
+
+
+async def _namespaces(registry: Registry) -> list[str]:
+    """Return the client's namespace, the default one, and those that have services."""
+    request, answer = native_pb2.NamespacesRequest(), native_pb2.NamespacesResponse
+    answers = await ask_every_node(registry, MessageType.NAMESPACES, request, answer)
+    used = {name for answer in answers for name in answer.namespaces} - {SYSTEM_NAMESPACE}
+    return list(dict.fromkeys([registry.namespace, DEFAULT_NAMESPACE, *sorted(used)]))
+
+
+async def _run(name: str, check: DoctorCheck, visit: DoctorVisit) -> list[Finding]:
+    try:
+        return [each async for each in check(visit)]
+    except SsGovernError as error:
+        return [_not_checked(name, error)]
+
+
+def _not_checked(name: str, error: SsGovernError) -> Finding:
+    problem = f"the checks of {name} could not run"
+    if isinstance(error, UnsupportedTypeError):
+        return Finding("not-checked", "advice", problem, "finish the upgrade.", error.message)
+    remedy = "mend the other faults, and run `doctor` again."
+    return Finding("not-checked", "warning", problem, remedy, error.message)
+
+
+async def _access(visit: DoctorVisit) -> AsyncIterator[Finding]:
+    state = (await AccessAdministration(visit.namespaces[0]).show()).state
+    built_in = {
+        name: [action for grant in role.grants for action in grant.actions]
+        for name, role in BUILT_IN.items()
+    }
+    for each in check_access(state, built_in, visit.facts, visit.now_ms):
+        yield each

@@ -1,0 +1,185 @@
+"""Connects to addresses from the operator's machine, and reports the step at which that fails.
+
+Only addresses that the operator has named, or that the cluster advertises, are dialled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Literal, NamedTuple
+
+from ssgovern.cli.connection import connected
+from ssgovern.cli.options import Target
+from ssgovern.client.connecting.addresses import parse_addresses
+from ssgovern.client.connecting.tls import dialler_of
+from ssgovern.client.values import ClusterStatus
+from ssgovern.errors import PermissionDeniedError, SsGovernError, UnauthenticatedError
+from ssgovern.health.checklist import host_of
+from ssgovern.health.findings import Finding, by_node, named
+from ssgovern.health.nodes import Facts
+from ssgovern.model import instance_id
+from ssgovern.model.hosts import is_any, is_loopback
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.transport.channel import open_channel
+
+Step = Literal["name", "port", "tls", "token", "protocol"]
+
+_STEP_S = 5.0
+_NACOS_GRPC_OFFSET = 1_000
+_STEPS: dict[Step, tuple[str, str]] = {
+    "name": ("the name does not resolve", "correct the name, or its DNS record."),
+    "port": (
+        "the name resolves, but the port does not answer",
+        "start the node; check its listen.host, listen.port and listen.advertise, and firewalls.",
+    ),
+    "tls": (
+        "the port answers, but TLS fails",
+        (
+            "pass the nodes' CA with --tls-ca if they use TLS, and a client certificate if they"
+            " require one. A node's certificate must name the address."
+        ),
+    ),
+    "token": (
+        "the node answers, but rejects the token",
+        (
+            "pass an admin's token with SS_GOVERN_TOKEN or --token-file. If other nodes accept it,"
+            " compare their access.admin_token_hash and clocks."
+        ),
+    ),
+    "protocol": (
+        "the port answers, but no ready node does",
+        "name a node's listen.port, not its HTTP port; if it is one, read the node's log.",
+    ),
+}
+
+
+class Reached(NamedTuple):
+    """The result of connecting to one address: the step that failed, or the node's cluster."""
+
+    address: str
+    failed: Step | None = None
+    why: str = ""
+    cluster_id: bytes = b""
+
+    def finding(self, whose: str, nodes: Iterable[int] = ()) -> Finding:
+        """Describe the failure. `whose` says where the address comes from."""
+        assert self.failed is not None, "only a failure is a finding"
+        problem, remedy = _STEPS[self.failed]
+        problem = f"{self.address} ({whose}), from this machine: {problem}"
+        return Finding(f"reach-{self.failed}", "warning", problem, remedy, self.why, tuple(nodes))
+
+
+async def reach_all(target: Target, addresses: Iterable[str]) -> list[Reached]:
+    """Connect to all addresses concurrently."""
+    async with TaskGroup() as group:
+        tasks = [group.create_task(_reach(target, each)) for each in addresses]
+    return [task.result() for task in tasks]
+
+
+async def _reach(target: Target, address: str) -> Reached:
+    (host, port), *_ = parse_addresses(address)
+    loop, dialler = asyncio.get_running_loop(), dialler_of(target.tls)
+    step_s = min(target.timeout_s, _STEP_S)
+    try:
+        async with asyncio.timeout(step_s):
+            await loop.getaddrinfo(host, port)
+    except (OSError, UnicodeError) as error:
+        return Reached(address, "name", str(error) or "no answer from DNS")
+    if why := await why_closed(host, port, step_s):
+        return Reached(address, "port", why)
+    step: Step = "tls"
+    try:
+        if dialler is not None:
+            deadline = loop.time() + step_s
+            (await open_channel(host, port, _ignore, deadline=deadline, tls=dialler)).abort()
+        step = "protocol"
+        async with connected(replace(target, server=address)) as registry:
+            return Reached(address, cluster_id=(await registry.status()).cluster_id)
+    except (UnauthenticatedError, PermissionDeniedError) as error:
+        return Reached(address, "token", error.message)
+    except SsGovernError as error:
+        # A node that requires TLS, or a client's certificate, says so only after the handshake.
+        is_tls = "TLS" in error.message or "certificate" in error.message
+        return Reached(address, "tls" if is_tls else step, error.message)
+
+
+async def why_closed(host: str, port: int, timeout_s: float = _STEP_S) -> str:
+    """Return why no TCP connection can be made; empty if one can."""
+    deadline = asyncio.get_running_loop().time() + timeout_s
+    try:
+        (await open_channel(host, port, _ignore, deadline=deadline)).abort()
+    except SsGovernError as error:
+        return error.message
+    return ""
+
+
+def _ignore(_type: int, _request_id: int, _body: bytes) -> None:
+    """Ignore a push: the connection is closed at once."""
+
+
+def check_reached(
+    status: ClusterStatus, given: Sequence[Reached], advertised: Sequence[Reached]
+) -> Iterator[Finding]:
+    """Check that the given and the advertised addresses all lead to this cluster."""
+    owners = {node.address: node.node_id for node in status.nodes or status.awaited}
+    for each in (*given, *advertised):
+        nodes = [owners[each.address]] if each.address in owners else []
+        whose = f"advertised by {named(nodes)}" if nodes else "given with --server"
+        if each.failed:
+            yield each.finding(whose, nodes)
+        elif status.nodes and each.cluster_id != status.cluster_id:
+            yield Finding(
+                "other-cluster",
+                "warning",
+                f"the node at {each.address} ({whose}) stands alone, or is in another cluster",
+                "its clients see other data. Correct the address; or give that node this cluster's"
+                " [cluster] section, and move its data_dir aside.",
+                f"its cluster id is {each.cluster_id.hex() or 'not set'}",
+                tuple(nodes),
+            )
+
+
+async def check_other_ports(status: ClusterStatus, facts: Facts) -> list[Finding]:
+    """Check the HTTP port and the ports for other registries' clients, on every node."""
+    hosts = {node.node_id: host_of(node.address) for node in status.nodes if node.address}
+    tasks: dict[str, dict[int, asyncio.Task[str]]] = {}
+    async with TaskGroup() as group:
+        for node in facts.keys() & hosts.keys():
+            for name, host, port in _ports(facts[node].settings.items(), hosts[node]):
+                tasks.setdefault(name, {})[node] = group.create_task(why_closed(host, port))
+    findings = []
+    for name, of_nodes in sorted(tasks.items()):
+        if closed := {node: why for node, task in of_nodes.items() if (why := task.result())}:
+            findings.append(
+                Finding(
+                    "port-closed",
+                    # A firewall may keep the operator's machine from a port on purpose.
+                    "advice" if len(closed) == len(of_nodes) else "warning",
+                    f"{name} of {named(closed)} cannot be reached from this machine",
+                    "open it in the firewall for its clients.",
+                    by_node(closed),
+                    tuple(sorted(closed)),
+                )
+            )
+    return findings
+
+
+def _ports(items: Iterable[tuple[str, str]], advertised: str) -> Iterator[tuple[str, str, int]]:
+    settings = dict(items)
+    for key, value in settings.items():
+        section, _, name = key.partition(".")
+        if name != "port" or value == "0" or section == "listen":
+            continue
+        hosts = (advertised if is_any(h) else h for h in settings[f"{section}.host"].split(","))
+        host = next((h for h in hosts if is_loopback(advertised) or not is_loopback(h)), None)
+        if host is not None:
+            yield key, host, int(value)
+            if section == "nacos":
+                yield "the gRPC port (nacos.port + 1000)", host, int(value) + _NACOS_GRPC_OFFSET
+
+
+def given_addresses(target: Target) -> list[str]:
+    """Return the addresses of `--server`, as `host:port`."""
+    return [instance_id(host, port) for host, port in parse_addresses(target.server)]

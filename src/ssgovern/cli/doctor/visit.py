@@ -1,0 +1,47 @@
+"""The interface between `doctor` and the capabilities' own checks (`Capability.doctor`)."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import NamedTuple, TypeVar
+
+from google.protobuf.message import Message
+
+from ssgovern.client.operating.all_nodes import ask_all
+from ssgovern.client.registry import Registry
+from ssgovern.client.values import ClusterStatus
+from ssgovern.health.checklist import host_of
+from ssgovern.health.findings import Finding
+from ssgovern.health.nodes import Facts
+from ssgovern.model.hosts import is_loopback
+
+M = TypeVar("M", bound=Message)
+
+
+class DoctorVisit(NamedTuple):
+    """An admin's client, and what `doctor` knows of the cluster."""
+
+    namespaces: Sequence[Registry]
+    """One client for each namespace to check; there is at least one."""
+    status: ClusterStatus
+    facts: Facts
+    now_ms: int
+    """The time by the nodes' clocks."""
+
+    @property
+    def spans_machines(self) -> bool:
+        """Whether the cluster has several nodes, and other machines can reach them."""
+        nodes = self.status.nodes
+        return len(nodes) > 1 and not all(is_loopback(host_of(each.address)) for each in nodes)
+
+
+DoctorCheck = Callable[[DoctorVisit], AsyncIterator[Finding]]
+"""Yields warnings and advice. Users' text may be only in `detail`, which bundles leave out."""
+
+
+async def ask_every_node(
+    registry: Registry, type_: int, request: Message, answer: type[M]
+) -> list[M]:
+    """Return the responses of the nodes that answer. Other checks name those that do not."""
+    answers, _ = await ask_all(registry._session, type_, request, answer, registry._deadline(None))
+    return answers

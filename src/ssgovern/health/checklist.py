@@ -1,0 +1,350 @@
+"""The checks that only `doctor` runs on the nodes' facts: the production checklist.
+
+None changes the verdict. A `warning` is a mistake in nearly every cluster; what a sound cluster may
+intend is `advice`. The texts are in English only, like the rest of the command line.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from ssgovern.client.values import ClusterStatus
+from ssgovern.health.findings import Finding, Level, by_node, grouped, named
+from ssgovern.health.nodes import Facts, span
+from ssgovern.model.hosts import is_loopback
+from ssgovern.wire.pb.access_pb2 import AccessChanged
+from ssgovern.wire.pb.health_pb2 import NodeFacts
+
+_DAY_MS = 86_400_000
+_DESCRIPTORS_MIN = 8_000
+_CONNECTIONS_MIN = 250
+_ROUND_TRIP_MS_MAX = 50
+_VOLATILE = ("tmpfs", "ramfs")
+_REMOTE = ("nfs", "cifs", "smb", "fuse.", "ceph", "9p")
+_TEMPORARY = ("/tmp/", "/var/tmp/")
+_HARMFUL = ("admin", "write", "config-publish", "config-read-secret", "config-approve")
+
+
+def check_list(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
+    """Check each node and the cluster's layout. Nodes with the same fault share one finding."""
+    is_clustered = len(status.nodes) > 1
+    yield from _merged(
+        {
+            node: [
+                *_storage(each),
+                *_process(each),
+                *_security(each),
+                *_settings(each.settings, is_clustered=is_clustered),
+            ]
+            for node, each in facts.items()
+        }
+    )
+    yield from _layout(status, facts)
+    if is_clustered:
+        yield from _replication(status)
+        yield from _peers(facts)
+
+
+def _merged(of_nodes: Mapping[int, Iterable[Finding]]) -> Iterator[Finding]:
+    details: dict[Finding, dict[int, str]] = {}
+    for node, findings in of_nodes.items():
+        for each in findings:
+            details.setdefault(replace(each, detail=""), {})[node] = each.detail
+    for finding, of in details.items():
+        values = grouped(of)
+        yield replace(
+            finding,
+            problem=f"{named(of)}: {finding.problem}",
+            detail=by_node(of) if len(values) > 1 else next(iter(values)),
+            nodes=tuple(sorted(of)),
+        )
+
+
+def _storage(facts: NodeFacts) -> Iterator[Finding]:
+    machine, move = facts.machine, "put data_dir on a local disk that survives a restart."
+    where = f"{machine.data_path} on {machine.file_system}"
+    if machine.file_system in _VOLATILE:
+        yield Finding("data-dir", "warning", "the data is only in memory", move, where)
+    elif machine.file_system.startswith(_REMOTE):
+        yield Finding("data-dir", "warning", "the data is on a network file system", move, where)
+    elif machine.file_system == "overlay" or machine.data_path.startswith(_TEMPORARY):
+        yield Finding("data-dir", "advice", "the data is in a temporary place", move, where)
+    if facts.disk_free_bytes < 5 << 30 and not facts.disk_fault:
+        level: Level = "warning" if facts.disk_free_bytes < 1 << 30 else "advice"
+        problem, free = "the disk has less than 5 GiB free", f"{facts.disk_free_bytes >> 20} MiB"
+        yield Finding("disk-space", level, problem, "free space, or enlarge it.", free)
+    if machine.log_writes_slow >= max(3, machine.log_writes / 10):
+        # Only advice: a busy processor lengthens the measured time too.
+        yield Finding(
+            "disk-slow",
+            "advice",
+            "the disk syncs slowly",
+            "give data_dir an SSD that other programs do not keep busy.",
+            f"{machine.log_writes_slow} of {machine.log_writes} writes took over 100 ms",
+        )
+
+
+def _process(facts: NodeFacts) -> Iterator[Finding]:
+    machine, status = facts.machine, facts.status
+    if 0 < facts.descriptors_max < _DESCRIPTORS_MIN or machine.connections_refused:
+        yield Finding(
+            "descriptors",
+            "warning" if facts.descriptors_max < 2_048 or machine.connections_refused else "advice",
+            "the limit of file descriptors is low",
+            "raise LimitNOFILE= of the unit, or `ulimit -Hn`, above the number of clients.",
+            f"{facts.descriptors_max}; {machine.connections_refused} clients were turned away",
+        )
+    if 0 < machine.memory_bytes_max < status.resident_bytes * 1.5:
+        used = f"{status.resident_bytes >> 20} of {machine.memory_bytes_max >> 20} MiB"
+        remedy = "raise MemoryMax= of the unit, or the container's limit."
+        yield Finding("memory", "warning", "the process is near its memory limit", remedy, used)
+    if status.details.loop_stall_ms >= 1_000:
+        problem, remedy = "the process stood still lately", "give it a core, and avoid swapping."
+        yield Finding("stalls", "advice", problem, remedy, span(status.details.loop_stall_ms))
+    if status.sessions_protected:
+        yield Finding(
+            "mass-expiry",
+            "warning",
+            "many clients fell silent at once, and their expiry is delayed",
+            "check the network between clients and nodes; see `ss-govern sessions`.",
+        )
+    if not machine.is_supervised:
+        remedy = "run it under one, such as systemd, so that it restarts after a failure."
+        yield Finding("supervisor", "advice", "no known supervisor started it", remedy)
+    if machine.configuration_fault:
+        yield Finding(
+            "configuration-file",
+            "warning",
+            "it would not start again with its configuration as it is now",
+            "run `ss-govern server --check` with that configuration, and correct it.",
+            machine.configuration_fault,
+        )
+    if machine.changed_settings:
+        yield Finding(
+            "restart-pending",
+            "warning",
+            "the configuration has changed since the start",
+            "restart the node to apply it, or undo the change.",
+            ", ".join(machine.changed_settings),
+        )
+
+
+def _security(facts: NodeFacts) -> Iterator[Finding]:
+    machine, settings = facts.machine, facts.settings
+    level: Level = "advice" if _is_local(settings["listen.host"]) else "warning"
+    if not machine.is_access_controlled:
+        problem, remedy = "access control is off", "`ss-govern access init` turns it on."
+        yield Finding("access-off", level, problem, remedy)
+    elif settings["listen.insecure"] == "true":
+        remedy = "remove it: with an empty data_dir, the node would start without access control."
+        yield Finding("access-off", "warning", "listen.insecure is set", remedy)
+    if not settings["tls.cert"]:
+        remedy = "tokens and secrets cross the network in clear: set tls.cert, tls.key and tls.ca."
+        yield Finding("tls-off", level, "TLS is off", remedy)
+    if facts.certificates:
+        left_ms = min(each.not_after_ms for each in facts.certificates) - facts.answered_ms
+        # A node that has reloaded its certificate before probably gets new ones automatically.
+        is_urgent = left_ms < 7 * _DAY_MS and not machine.certificate_reloads
+        if 0 < left_ms < 30 * _DAY_MS:
+            yield Finding(
+                "certificate-expiry",
+                "warning" if is_urgent else "advice",
+                "a certificate expires within 30 days",
+                "renew it; nodes reload the files without a restart.",
+                f"in {span(left_ms)}",
+            )
+    for key in machine.exposed:
+        problem = f"every user of the machine can {'write' if key == 'data_dir' else 'read'} {key}"
+        yield Finding("file-permissions", "warning", problem, "`chmod o-rwx` it.", settings[key])
+    rotate = "`ss-govern cluster secret --rotate` leads through a change."
+    if machine.has_weak_secret:
+        yield Finding("weak-secret", "warning", "the cluster secret is easily guessed", rotate)
+    if len(facts.secrets.marks) > 1:
+        yield Finding("secret-rotation", "advice", "two cluster secrets are accepted", rotate)
+    if settings["access.admin_token_hash"]:
+        remedy = "create permanent credentials, then remove access.admin_token_hash everywhere."
+        yield Finding("first-token", "advice", "the first admin token still works", remedy)
+    if "admin=*" in settings["sso.roles"].replace(" ", "").replace("\n", ";").split(";"):
+        problem, remedy = "everybody who can sign on is an admin", "name a group in sso.roles."
+        yield Finding("sso-roles", "warning", problem, remedy)
+    for key, value in sorted(settings.items()):
+        is_list = key in ("http.trusted_proxies", "seata.allowed_networks")
+        if is_list and any(each.strip().endswith("/0") for each in value.split(",")):
+            remedy = "list only your own networks."
+            yield Finding("any-address", "warning", f"{key} trusts every address", remedy, value)
+
+
+def _settings(settings: Mapping[str, str], *, is_clustered: bool) -> Iterator[Finding]:
+    def odd(key: str, level: Level, effect: str) -> Finding:
+        problem = f"{key} = {settings[key]}: {effect}"
+        return Finding("setting", level, problem, "remove the setting, unless you intend this.")
+
+    if is_clustered and settings["cluster.acks"] in ("primary", "1"):
+        yield odd("cluster.acks", "warning", "a failover can lose acknowledged writes")
+    if settings["durability"] != "sync":
+        yield odd("durability", "warning", "a power cut loses the latest acknowledged writes")
+    if (ttl_ms := int(settings["session.ttl_ms"])) < 3_000:
+        yield odd("session.ttl_ms", "warning", "a short pause of a client removes its instances")
+    elif ttl_ms > 120_000:
+        yield odd("session.ttl_ms", "warning", "instances of dead machines get calls that long")
+    for key, off in (("protection.share", "1.0"), ("protection.hold_ms", "0")):
+        if settings[key] == off:
+            yield odd(key, "warning", "a network fault can expire all instances at once")
+    for key in ("limits.connections_max", "limits.connections_per_address_max"):
+        if int(settings[key]) < _CONNECTIONS_MIN:
+            yield odd(key, "warning", "clients beyond that number are rejected")
+    if int(settings["storage.wal_bytes_before_snapshot"]) > 8 << 30:
+        yield odd("storage.wal_bytes_before_snapshot", "warning", "the log fills the disk")
+    if settings["config.versions_kept"] == "1" and settings["config.days_kept"] == "0":
+        yield odd("config.versions_kept", "warning", "no configuration can be rolled back")
+    if settings["log.level"] == "debug":
+        yield odd("log.level", "advice", "the log slows the node and fills its disk")
+    if settings["log.level"] == "error":
+        yield odd("log.level", "advice", "warnings are lost")
+    if _is_local(settings["listen.host"]):
+        return
+    for key, value in sorted(settings.items()):
+        section, _, name = key.partition(".")
+        if (
+            name == "host"
+            and value
+            and _is_local(value)
+            and settings.get(f"{section}.port", "0") != "0"
+        ):
+            yield Finding(
+                "loopback",
+                "advice" if section == "http" else "warning",
+                f"{key} = {value}: other machines cannot reach {section}.port",
+                f"set {key} to an address of the machine, unless a local proxy serves it.",
+            )
+
+
+def _is_local(hosts: str) -> bool:
+    return all(map(is_loopback, hosts.split(",")))
+
+
+def _layout(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
+    machines = {node.machine or node.node_id for node in status.nodes}
+    if len(machines) < 3:
+        remedy = "production needs three, so that one may fail."
+        yield Finding("too-few-nodes", "advice", "there are fewer than three machines", remedy)
+        return
+    host_names = {node: each.machine.host_name for node, each in facts.items()}
+    for name, ids in grouped({node.node_id: node.name for node in status.nodes}).items():
+        if len(ids) > 1:
+            level: Level = "advice" if name == host_names.get(ids[0]) else "warning"
+            problem, remedy = f"{named(ids)} have the same name", "give each its own node.name."
+            yield Finding("duplicate-name", level, problem, remedy, name, tuple(ids))
+    voters = [node for node in status.nodes if node.candidate]
+    zones = {node.node_id: node.zone for node in status.nodes}
+    remedy = "put the candidates into three zones, and set node.zone on every node."
+    most = max(Counter(node.zone for node in voters).values(), default=0)
+    if any(zones.values()) and not all(zones.values()):
+        yield Finding("zones", "warning", "only some nodes have a zone", remedy, by_node(zones))
+    elif most > len(voters) / 2:
+        problem = "most candidates are in one zone, whose loss would stop the cluster"
+        yield Finding("zones", "advice", problem, remedy, by_node(zones))
+    hosts = {node.node_id: host_names.get(node.node_id, "") for node in voters}
+    for host, ids in grouped(hosts).items():
+        if host and len(ids) > 1:
+            problem = f"{named(ids)} are candidates, and seem to share a machine"
+            yield Finding("one-machine", "advice", problem, "give each its own.", host, tuple(ids))
+    addresses = {node.node_id: node.address for node in status.nodes}
+    local = [node for node, at in addresses.items() if is_loopback(host_of(at))]
+    if 0 < len(local) < len(addresses):
+        problem = f"other machines cannot reach {named(local)} at a loopback address"
+        remedy = "set listen.advertise to an address of the machine."
+        yield Finding("loopback", "warning", problem, remedy, by_node(addresses), tuple(local))
+
+
+def host_of(address: str) -> str:
+    """Return the host of `host:port` or `[host]:port`."""
+    return address.rpartition(":")[0].strip("[]")
+
+
+def _replication(status: ClusterStatus) -> Iterator[Finding]:
+    def odd(name: str, level: Level, effect: str, better: str) -> Finding:
+        problem = f"{name} is {getattr(status, name)}: {effect}"
+        return Finding("cluster-setting", level, problem, f"`ss-govern cluster settings {better}`.")
+
+    usual = "--copies 3 --min-in-sync 2"
+    if len({node.machine or node.node_id for node in status.nodes}) >= 3:
+        if 1 < status.copies == status.min_in_sync:
+            yield odd("min_in_sync", "warning", "one stopped node stops writes", usual)
+        elif status.copies > 1 == status.min_in_sync:
+            yield odd("min_in_sync", "warning", "a write may be on only one disk", usual)
+    if status.fence_after_ms > 30_000:
+        effect = "a dead node's shards are unavailable that long"
+        yield odd("fence_after_ms", "warning", effect, "--fence-after-ms 5000")
+    if 0 < status.lost_after_ms < 20_000:
+        effect = "a mere restart makes the cluster copy the node's shards"
+        yield odd("lost_after_ms", "advice", effect, "--lost-after-ms 60000")
+
+
+def _peers(facts: Facts) -> Iterator[Finding]:
+    far = {
+        link.node_id: f"{link.round_trip_us // 1000} ms from node {node}"
+        for node, each in facts.items()
+        for link in each.links
+        if link.round_trip_us > _ROUND_TRIP_MS_MAX * 1000
+    }
+    if far:
+        yield Finding(
+            "latency",
+            "advice",
+            "the network between nodes is slow, and every write waits for it",
+            "keep a cluster in one region; link regions with `ss-govern sites`.",
+            by_node(far),
+            tuple(sorted(far)),
+        )
+    rejected = {
+        node: why for each in facts.values() for node, why in each.machine.rejected_nodes.items()
+    }
+    for node, why in sorted(rejected.items()):
+        problem = f"a process that connected as node {node} was rejected"
+        yield Finding("rejected-node", "warning", problem, "correct it, or stop it.", why, (node,))
+
+
+def check_access(
+    state: AccessChanged, built_in: Mapping[str, Iterable[str]], facts: Facts, now_ms: int
+) -> Iterator[Finding]:
+    """Check tokens, and the roles of anonymous clients. `built_in` maps roles to their actions."""
+    actions = {
+        role.name: {a for grant in role.grants for a in grant.actions} for role in state.roles
+    }
+    actions |= {name: set(each) for name, each in built_in.items()}
+    yield from _merged({node: _anonymous(each.settings, actions) for node, each in facts.items()})
+    for token in state.tokens:
+        left_ms = token.expires_at_ms - now_ms
+        is_due = left_ms < min(7 * _DAY_MS, (token.expires_at_ms - token.created_at_ms) / 4)
+        if (
+            token.expires_at_ms
+            and not (token.revoked or token.owner)
+            and abs(left_ms) < 7 * _DAY_MS
+        ):
+            when = f"expires in {span(left_ms)}" if left_ms > 0 else f"expired {span(left_ms)} ago"
+            yield Finding(
+                "token-expiry",
+                "warning" if is_due and left_ms > 0 else "advice",
+                f"the token {token.id} {when}",
+                "give its programs a new one, then `ss-govern access tokens revoke` it.",
+                token.note,
+            )
+
+
+def _anonymous(settings: Mapping[str, str], actions: Mapping[str, set[str]]) -> Iterator[Finding]:
+    for key, value in sorted(settings.items()):
+        section, _, name = key.partition(".")
+        if name != "anonymous_roles" or not value or settings[f"{section}.port"] == "0":
+            continue
+        for role in map(str.strip, value.split(",")):
+            problem = f"{key} gives the role {role} to clients without credentials"
+            if role not in actions:
+                remedy = "no such role exists: create it, or correct the name."
+                yield Finding("anonymous", "warning", problem, remedy)
+            else:
+                level: Level = "advice" if actions[role].isdisjoint(_HARMFUL) else "warning"
+                remedy = "give them credentials, or a role with fewer rights."
+                yield Finding("anonymous", level, problem, remedy)

@@ -1,0 +1,115 @@
+"""The checks that only `doctor` runs."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+import pytest
+from health_reports import DAY_MS, NOW_MS, sound
+
+from ssgovern.cli.doctor.reaching import Reached, check_reached
+from ssgovern.client.operating.administration import status_from_wire
+from ssgovern.client.values import ClusterStatus
+from ssgovern.health.checklist import check_access, check_list
+from ssgovern.health.nodes import facts_of
+from ssgovern.node.health.redaction import RecentWarnings, scrubbed
+from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern.wire.pb import health_pb2 as pb
+
+
+def status(third: dict[str, Any] | None = None, **fields: Any) -> ClusterStatus:
+    usual = {"copies": 3, "min_in_sync": 2, "cluster_id": b"ours"}
+    found = native_pb2.ClusterStatusResponse(**usual | fields)
+    for n in (1, 2, 3):
+        own = {"name": f"n{n}", "address": f"10.0.0.{n}:7420", "zone": f"z{n}"}
+        found.nodes.add(node_id=n, candidate=True, **own | (third or {} if n == 3 else {}))
+    return status_from_wire(found)
+
+
+def test_a_sound_cluster_gets_not_even_advice() -> None:
+    """The defaults are sound."""
+    assert list(check_list(status(), facts_of(sound()))) == []
+
+
+@pytest.mark.parametrize(
+    ("facts", "check"),
+    [
+        ({"machine": {"file_system": "tmpfs"}}, "data-dir"),
+        ({"machine": {"file_system": "nfs4"}}, "data-dir"),
+        ({"disk_free_bytes": 700 << 20}, "disk-space"),
+        ({"descriptors_max": 960}, "descriptors"),
+        ({"machine": {"memory_bytes_max": 100}, "status": {"resident_bytes": 90}}, "memory"),
+        ({"machine": {"configuration_fault": "a.toml:3: typo"}}, "configuration-file"),
+        ({"machine": {"changed_settings": ["log.level"]}}, "restart-pending"),
+        ({"machine": {"exposed": ["tls.key"]}}, "file-permissions"),
+        ({"machine": {"has_weak_secret": True}}, "weak-secret"),
+        ({"machine": {"rejected_nodes": {4: "another secret"}}}, "rejected-node"),
+        ({"certificates": [{"not_after_ms": NOW_MS + 2 * DAY_MS}]}, "certificate-expiry"),
+        ({"settings": {"tls.cert": ""}}, "tls-off"),
+        ({"settings": {"listen.insecure": "true"}}, "access-off"),
+        ({"settings": {"sso.roles": "reader=a;admin=*"}}, "sso-roles"),
+        ({"settings": {"http.trusted_proxies": "0.0.0.0/0"}}, "any-address"),
+        ({"settings": {"cluster.acks": "primary"}}, "setting"),
+        ({"settings": {"session.ttl_ms": "1000"}}, "setting"),
+        ({"settings": {"limits.connections_per_address_max": "10"}}, "setting"),
+        ({"settings": {"nacos.port": "8848"}}, "loopback"),
+    ],
+)
+def test_a_mistake_on_two_nodes_is_one_warning(facts: dict[str, Any], check: str) -> None:
+    """The finding names the mistake, and nothing else."""
+    reports = sound()
+    for report in reports[1:]:
+        report.facts.MergeFrom(pb.NodeFacts(**facts))
+    found = check_list(status(), facts_of(reports))
+    assert [(each.check, each.level) for each in found] == [(check, "warning")]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "check"),
+    [
+        (status({"name": "n1"}), "duplicate-name"),
+        (status({"zone": ""}), "zones"),
+        (status({"address": "127.0.0.1:7420"}), "loopback"),
+        (status(min_in_sync=1), "cluster-setting"),
+        (status(min_in_sync=3), "cluster-setting"),
+    ],
+)
+def test_a_mistake_in_the_layout_is_a_warning(cluster: ClusterStatus, check: str) -> None:
+    """These follow from the metadata."""
+    found = check_list(cluster, facts_of(sound()))
+    assert [(each.check, each.level) for each in found] == [(check, "warning")]
+
+
+def test_anonymous_roles_are_judged_by_their_rights_and_tokens_by_their_life() -> None:
+    """An unknown role is a mistake too. A token that was meant to be short-lived is none."""
+    reports = sound()
+    for report, role in zip(reports, ("reader", "admin", "raeder"), strict=True):
+        report.facts.settings.update({"nacos.port": "8848", "nacos.anonymous_roles": role})
+    state = access_pb2.AccessChanged()
+    for age_ms in (90 * DAY_MS, 0):
+        state.tokens.add(created_at_ms=NOW_MS - age_ms, expires_at_ms=NOW_MS + DAY_MS)
+    found = check_access(state, {"reader": ["read"], "admin": ["admin"]}, facts_of(reports), NOW_MS)
+    assert [each.level for each in found] == ["advice", "warning", "warning", "warning", "advice"]
+
+
+def test_an_address_may_lead_nowhere_or_to_another_cluster() -> None:
+    """A node that was started without its cluster's configuration answers all the same."""
+    given = [Reached("10.0.0.1:7420", cluster_id=b"ours"), Reached("x:1", cluster_id=b"other")]
+    found = check_reached(status(), given, [Reached("10.0.0.3:7420", "tls", "wrong name")])
+    assert [(each.check, each.nodes) for each in found] == [
+        ("other-cluster", ()),
+        ("reach-tls", (3,)),
+    ]
+
+
+def test_warnings_keep_no_arguments_from_outside_the_core() -> None:
+    """A capability's or a library's message may quote users' content."""
+    kept = RecentWarnings()
+    for name, text, arguments in (("ssgovern.config", "bad: %s", ("hush",)), ("lib", "hush", ())):
+        kept.handle(logging.LogRecord(name, logging.ERROR, __file__, 7, text, arguments, None))
+    assert len(kept.lines) == 2
+    assert "hush" not in " ".join(kept.lines)
+    assert scrubbed("ssg_0123abcd_hush at https://u:hush@a.example/hush?k=hush") == (
+        "… at https://a.example/…"
+    )
