@@ -10,7 +10,7 @@ _HEADINGS = {
     "Configuration and traffic": "config rules switch rollout gateway consumers proxy transactions",
     "Observe": "telemetry logs alarms changes events audit sessions",
     "Connect": "migrate kubernetes sites",
-    "Operate": "setup cluster access tls backup restore fsck wal bench",
+    "Operate": "cluster access tls backup restore fsck wal bench",
 }
 
 EXAMPLES = """\b
