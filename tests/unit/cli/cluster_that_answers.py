@@ -79,6 +79,8 @@ class FakeCluster:
                 return native_pb2.HeartbeatResponse()
             case MessageType.GOODBYE:
                 return native_pb2.GoodbyeResponse()
+            case MessageType.STATUS:
+                return native_pb2.StatusResponse(node_id=1, version="0.1.0")
             case MessageType.CLUSTER_STATUS:
                 if not self.statuses:
                     raise InvalidArgumentError("this node is not part of a cluster")
