@@ -17,7 +17,7 @@ from itertools import islice
 from typing import Protocol
 
 from ssgovern.api.foreign.instance_writer import InstanceWriter, LeaseName
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
 
 _logger = logging.getLogger("ssgovern.node")
@@ -82,6 +82,9 @@ class ConnectionLeases:
         outcomes = await self._writer.renew_held([name for _, name in held])
         ended: list[Write] = []
         for (holder, name), outcome in zip(held, outcomes, strict=True):
+            if isinstance(outcome, ShuttingDownError):
+                # A holder would close its connection, and the grace period would start a removal.
+                continue
             if isinstance(outcome, SsGovernError):
                 holder.on_write_failed()
             elif not outcome:

@@ -132,8 +132,15 @@ class InstanceWriter:
         return True
 
     async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
-        """Renew the leases of clients that are still connected; see `Registrar.renew_all`."""
-        return await self._registrar.renew_all([(each.key, self._lease(each)) for each in names])
+        """Renew the leases of clients that are still connected; see `Registrar.renew_all`.
+
+        Every error is an outcome, because an error in a port's task would stop the node.
+        """
+        leases = [(each.key, self._lease(each)) for each in names]
+        try:
+            return await self._registrar.renew_all(leases)
+        except SsGovernError as error:
+            return [error] * len(names)
 
     async def report_check(
         self,

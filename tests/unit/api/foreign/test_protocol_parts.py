@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from foreign import ADMIN, GUARDED, Served, with_protocols
@@ -15,7 +16,7 @@ from processes import free_port
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.connection_leases import ConnectionLeases, Write
 from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.capabilities.configuration.cached_items import CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
@@ -23,11 +24,20 @@ from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
 from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.errors import InvalidArgumentError, OverloadedError, PermissionDeniedError
+from ssgovern.client.registering.registrar import Registrar
+from ssgovern.errors import (
+    InvalidArgumentError,
+    OverloadedError,
+    PermissionDeniedError,
+    ShuttingDownError,
+    SsGovernError,
+    UnavailableError,
+)
 from ssgovern.model import ServiceKey
 from ssgovern.node import protocols
 from ssgovern.node.config.load import load_config
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2, native_pb2
 
@@ -147,6 +157,31 @@ def test_instances_live_as_long_as_their_connection(tmp_path: Path) -> None:
                 writer.close()
 
     with_protocols(tmp_path, "", body, GUARDED)
+
+
+@pytest.mark.parametrize(
+    ("error", "is_reported"),
+    [(ShuttingDownError("stopping"), False), (UnavailableError("starting"), True)],
+)
+def test_a_failed_local_renewal_does_not_end_the_port(
+    error: SsGovernError, is_reported: bool
+) -> None:
+    """Regression: the error ended the port's task, and so a clean stop became a crash."""
+
+    async def main() -> None:
+        renew_locally, name = Mock(side_effect=error), LeaseName(ORDERS, "a")
+        registrar = Registrar(Mock(), renew_locally=renew_locally)
+        writer = InstanceWriter("test", registrar, Mock(), Mock(), Mock())
+        assert await writer.renew_held([name]) == [error]
+        leases, holder = ConnectionLeases(writer), Mock(leases=lambda: [name])
+        leases.add(holder)
+        renewing = asyncio.create_task(leases.renew(0.001))
+        await until(lambda: renewing.done() or renew_locally.call_count > 2)
+        assert not renewing.done()
+        await cancelled(renewing)
+        assert holder.on_write_failed.called == is_reported
+
+    asyncio.run(main())
 
 
 def test_every_use_of_an_item_needs_its_right(tmp_path: Path) -> None:
