@@ -143,15 +143,10 @@ class Channel(FrameConnection):
         with, ConnectionLostError, or DeadlineExceededError. After DeadlineExceededError, the
         request may or may not have taken effect.
         """
-        try:
-            async with asyncio.timeout_at(deadline):
-                await self._in_flight_slots.acquire()
-        except TimeoutError:
-            raise DeadlineExceededError(
-                f"{self.peer}: too many requests in flight, the time ran out before this one "
-                "was sent",
-                sent="no",
-            ) from None
+        if self._in_flight_slots.locked():
+            await self._wait_for_slot(deadline)
+        else:
+            await self._in_flight_slots.acquire()
         try:
             if self._blocked or not self._writable.is_set():
                 await self._wait_writable(deadline)
@@ -206,6 +201,17 @@ class Channel(FrameConnection):
             request_id = request_id % (_REQUEST_IDS - 1) + 1
         self._next_id = request_id % (_REQUEST_IDS - 1) + 1
         return request_id
+
+    async def _wait_for_slot(self, deadline: float) -> None:
+        try:
+            async with asyncio.timeout_at(deadline):
+                await self._in_flight_slots.acquire()
+        except TimeoutError:
+            raise DeadlineExceededError(
+                f"{self.peer}: too many requests in flight, the time ran out before this one "
+                "was sent",
+                sent="no",
+            ) from None
 
     async def _wait_writable(self, deadline: float) -> None:
         self._blocked += 1

@@ -72,7 +72,7 @@ def parse_json(text: bytes | str) -> object:
     try:
         if isinstance(text, str):
             text = text.encode()
-        elif (encoding := json.detect_encoding(text)) != "utf-8":
+        elif not _is_utf8_object(text) and (encoding := json.detect_encoding(text)) != "utf-8":
             text = text.decode(encoding).encode()
         # Unlike `json`, this parser rejects lone surrogates, which could not be encoded again.
         value: object = from_json(text, allow_inf_nan=False, cache_strings="keys")
@@ -81,6 +81,10 @@ def parse_json(text: bytes | str) -> object:
     except ValueError as error:
         raise InvalidArgumentError(f"not valid JSON: {error}", field="body") from None
     return value
+
+
+def _is_utf8_object(text: bytes) -> bool:
+    return text[:2] == b'{"'
 
 
 def _check_depth(value: object) -> None:

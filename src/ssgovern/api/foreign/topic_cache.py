@@ -354,22 +354,29 @@ class TopicCache(Generic[M]):
 
         Raises InvalidArgumentError for an invalid name, and CacheFullError.
         """
-        by_client, most = self._room.by_client, limits.FOREIGN_FOLLOWED_PER_CLIENT_MAX
-        while (watches := next((each for each, n in by_client.items() if n < most), None)) is None:
-            by_client.setdefault(await self._cluster_client.watches(self._kind, len(by_client)), 0)
         found = self._topics.get(target)
         if found is None or found.watch.error is not None:
-            if found is None:
-                _check_target(target)
-                self._make_room(target)
-            else:
-                self._drop(found)
-            found = CachedTopic(target, self._kind, watches, self.clock)
-            self._topics[target] = found
-            self._count(found, 1)
+            found = await self._subscribe(target)
         self._use(found)
         if not isinstance(target, Pattern):
             self.note_reader(found)
+        return found
+
+    async def _subscribe(self, target: Target) -> CachedTopic[M]:
+        by_client, most = self._room.by_client, limits.FOREIGN_FOLLOWED_PER_CLIENT_MAX
+        while (watches := next((each for each, n in by_client.items() if n < most), None)) is None:
+            by_client.setdefault(await self._cluster_client.watches(self._kind, len(by_client)), 0)
+        # Look again, because another request may have subscribed during the wait.
+        found = self._topics.get(target)
+        if found is None:
+            _check_target(target)
+            self._make_room(target)
+        elif found.watch.error is None:
+            return found
+        else:
+            self._drop(found)
+        found = self._topics[target] = CachedTopic(target, self._kind, watches, self.clock)
+        self._count(found, 1)
         return found
 
     async def ready(self, topic: CachedTopic[M]) -> None:

@@ -85,9 +85,11 @@ class LeaseGrant:
         """The lease's session id. Not a secret."""
         return session_id_of(self.secret)
 
-    def to_wire(self) -> native_pb2.Lease:
-        """Return the lease in its wire form."""
-        return native_pb2.Lease(session_id=self.id, session_secret=self.secret, ttl_ms=self.ttl_ms)
+    def to_wire(self, into: native_pb2.Lease | None = None) -> native_pb2.Lease:
+        """Return the lease in its wire form. Filling a request's field, `into`, saves a copy."""
+        wire = native_pb2.Lease() if into is None else into
+        wire.session_id, wire.session_secret, wire.ttl_ms = self.id, self.secret, self.ttl_ms
+        return wire
 
 
 class InstanceRef(NamedTuple):
@@ -144,8 +146,12 @@ class Registrar:
         # Fill the request in place, for speed. If a message is passed to a constructor, protobuf
         # copies it by encoding and parsing it.
         request = native_pb2.RegisterRequest(tell_before=True)
-        request.lease.CopyFrom(native_pb2.Lease() if lease is None else lease.to_wire())
-        registration = request.registrations.add(condition=condition)
+        request.lease.SetInParent()
+        if lease is not None:
+            lease.to_wire(request.lease)
+        registration = request.registrations.add()
+        if condition is not None:
+            registration.condition.CopyFrom(condition)
         service = registration.service
         service.namespace, service.group, service.service = key
         registration.instance.CopyFrom(instance)
@@ -157,7 +163,7 @@ class Registrar:
             repeatable=condition is None,
         )
         _check_count(len(response.results), 1)
-        [result] = response.results
+        result = response.results[0]
         if result.HasField("error"):
             raise error_from_message(result.error)
         return result
@@ -231,9 +237,10 @@ class Registrar:
             any_owner=target.lease is None,
             if_revision=target.revision,
             change=change,
-            lease=None if target.lease is None else target.lease.to_wire(),
             tell_before=True,
         )
+        if target.lease is not None:
+            target.lease.to_wire(request.lease)
         response = await self._call(
             target.key,
             MessageType.UPDATE,
@@ -248,13 +255,15 @@ class Registrar:
     async def deregister(self, target: InstanceRef) -> native_pb2.DeregisterResponse:
         """Remove an instance, if it exists. Raises NotOwnerError or RevisionConflictError."""
         request = native_pb2.DeregisterRequest(
-            service=key_to_wire(target.key),
             instance_id=target.id,
             any_owner=target.lease is None,
             if_revision=target.revision,
-            lease=None if target.lease is None else target.lease.to_wire(),
             tell_before=True,
         )
+        if target.lease is not None:
+            target.lease.to_wire(request.lease)
+        service = request.service
+        service.namespace, service.group, service.service = target.key
         # A deregistration is safe to retry even with `if_revision`, because revisions are never
         # reused.
         response = await self._call(

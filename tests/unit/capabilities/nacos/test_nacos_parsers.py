@@ -87,6 +87,17 @@ def test_headers_decode_as_another_library_encoded_them(
         assert decoder.decode(encoder.encode(list(headers.items()), huffman)) == headers
 
 
+def test_a_repeated_block_follows_the_table() -> None:
+    """The same bytes name another header once the table has changed, and each insertion counts."""
+    decoder, newest, third = HeaderDecoder(), b"\xbe", b"\xc0"
+    decoder.decode(b"\x44\x02/a")
+    assert decoder.decode(newest) == decoder.decode(newest) == {b":path": b"/a"}
+    decoder.decode(b"\x44\x02/b")
+    decoder.decode(b"\x44\x02/b")
+    assert decoder.decode(newest) == {b":path": b"/b"}
+    assert decoder.decode(third) == {b":path": b"/a"}
+
+
 def test_the_static_table_is_that_of_the_standard() -> None:
     """Each static index decodes as in the hpack package."""
     for index in range(1, 62):
@@ -131,8 +142,8 @@ def test_calls_and_messages_are_bounded() -> None:
         client.send_data(stream, framed(b"x"))
         client.reset_stream(stream)
     inputs = server.receive(client.data_to_send())
-    assert sum(each.message is not None for each in inputs) == limits.NACOS_CALLS_MAX
-    server.end(inputs[0].call, CallStatus.OK)
+    assert sum(message is not None for _, message in inputs) == limits.NACOS_CALLS_MAX
+    server.end(inputs[0][0], CallStatus.OK)
     client.send_headers(9_999, REQUEST)
     prefix = b"\0" + (limits.NACOS_MESSAGE_BYTES_MAX + 1).to_bytes(4)
     with pytest.raises(RemoteProtocolError, match="longer than"):

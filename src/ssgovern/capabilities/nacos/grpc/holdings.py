@@ -140,8 +140,10 @@ class _Holder:
                 # unchanged instances.
                 new = [each for each in new if published.instances.get(each.id) != _encoded(each)]
             try:
-                await write_all([partial(self._add, key, each) for each in new])
-                await write_all([partial(self._remove, key, each) for each in gone])
+                if new:
+                    await write_all([partial(self._add, key, each) for each in new])
+                if gone:
+                    await write_all([partial(self._remove, key, each) for each in gone])
             except SsGovernError:
                 self.on_write_failed()
                 raise

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
+from collections.abc import Mapping
 
 from ssgovern.errors import RemoteProtocolError
 
@@ -16,6 +17,8 @@ Header = tuple[bytes, bytes]
 _TABLE_BYTES_MAX = 4096
 """The default of SETTINGS_HEADER_TABLE_SIZE, which this server does not change."""
 _ENTRY_OVERHEAD_BYTES = 32
+_REPEATED_BYTES_MAX = 256
+"""The longest block that a decoder remembers."""
 
 _STATIC_TEXT = b"""
     :authority :method=GET :method=POST :path=/ :path=/index.html :scheme=http :scheme=https
@@ -113,15 +116,19 @@ def _string(block: bytes, at: int) -> tuple[bytes, int]:
 class HeaderDecoder:
     """The decoder of one connection. It must receive every block, in order."""
 
-    __slots__ = ("_room_bytes", "_table", "_used_bytes")
+    __slots__ = ("_last", "_room_bytes", "_table", "_used_bytes")
 
     def __init__(self) -> None:
         self._table: deque[Header] = deque()
         self._used_bytes = 0
         self._room_bytes = _TABLE_BYTES_MAX
+        self._last: tuple[bytes, Mapping[bytes, bytes]] | None = None
+        """The last block and its headers, unless it changed the table. Clients repeat one block."""
 
-    def decode(self, block: bytes) -> dict[bytes, bytes]:
+    def decode(self, block: bytes) -> Mapping[bytes, bytes]:
         """Return the last value of each header in a block."""
+        if self._last is not None and self._last[0] == block:
+            return self._last[1]
         try:
             return self._decode(block)
         except IndexError:
@@ -129,6 +136,7 @@ class HeaderDecoder:
 
     def _decode(self, block: bytes) -> dict[bytes, bytes]:
         headers: dict[bytes, bytes] = {}
+        self._last = (block, headers) if len(block) <= _REPEATED_BYTES_MAX else None
         at = 0
         while at < len(block):
             first = block[at]
@@ -139,7 +147,7 @@ class HeaderDecoder:
                 self._room_bytes, at = _integer(block, at, 0x1F)
                 if self._room_bytes > _TABLE_BYTES_MAX:
                     raise RemoteProtocolError("HPACK: table too large")
-                self._evict()
+                self._on_table_changed()
                 continue
             else:
                 index, at = _integer(block, at, 0x3F if first & 0x40 else 0x0F)
@@ -148,7 +156,7 @@ class HeaderDecoder:
                 if first & 0x40:
                     self._table.appendleft((name, value))
                     self._used_bytes += len(name) + len(value) + _ENTRY_OVERHEAD_BYTES
-                    self._evict()
+                    self._on_table_changed()
             headers[name] = value
         return headers
 
@@ -158,7 +166,8 @@ class HeaderDecoder:
         is_static = index <= len(_STATIC)
         return _STATIC[index - 1] if is_static else self._table[index - len(_STATIC) - 1]
 
-    def _evict(self) -> None:
+    def _on_table_changed(self) -> None:
+        self._last = None
         while self._used_bytes > self._room_bytes:
             name, value = self._table.pop()
             self._used_bytes -= len(name) + len(value) + _ENTRY_OVERHEAD_BYTES

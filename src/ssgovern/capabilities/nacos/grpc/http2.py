@@ -15,7 +15,6 @@ from __future__ import annotations
 import struct
 from collections import deque
 from enum import IntEnum
-from typing import NamedTuple
 
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder, literal
@@ -95,11 +94,8 @@ class GrpcCall:
         self.is_reset = False
 
 
-class CallInput(NamedTuple):
-    """One input of a call. `message` is None if the client has ended or reset the call."""
-
-    call: GrpcCall
-    message: bytes | None
+CallInput = tuple[GrpcCall, bytes | None]
+"""A call and one of its messages; None if the client has ended or reset the call."""
 
 
 class Http2Server:
@@ -162,7 +158,7 @@ class Http2Server:
         self._input = pending[at:]
         # Send the output that waited for flow control. Do this once per read, not after each frame,
         # so that a flood of tiny window updates stays cheap.
-        for call in list(self._blocked):
+        for call in tuple(self._blocked):
             self._drain(call)
         return inputs
 
@@ -225,7 +221,7 @@ class Http2Server:
             end = _PREFIX.size + size
             if len(call.input) < end:
                 break
-            inputs.append(CallInput(call, bytes(call.input[_PREFIX.size : end])))
+            inputs.append((call, bytes(call.input[_PREFIX.size : end])))
             del call.input[:end]
             self.buffered_bytes -= end
         if flags & END_STREAM:
@@ -247,7 +243,7 @@ class Http2Server:
         if call.has_input:
             call.has_input = False
             self._drop_input(call)
-            inputs.append(CallInput(call, None))
+            inputs.append((call, None))
 
     def _drop_input(self, call: GrpcCall) -> None:
         self.buffered_bytes -= len(call.input)

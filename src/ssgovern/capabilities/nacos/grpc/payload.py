@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -53,11 +52,20 @@ class Payload(NamedTuple):
     """A received message."""
 
     type: str
-    headers: Mapping[str, str]
-    """By lower-case name."""
-    client_ip: str
-    """The client's IP address, as reported by the client itself."""
     body: Fields
+    metadata: Any
+    """The protobuf message. Most requests need none of its other fields, so they stay in it."""
+
+    @property
+    def client_ip(self) -> str:
+        """The client's IP address, as reported by the client itself."""
+        return str(self.metadata.client_ip)
+
+    @property
+    def token(self) -> str:
+        """The client's access token; "" if it sent none."""
+        headers = {each.name.lower(): each.value for each in self.metadata.headers[:]}
+        return str(headers.get("accesstoken", ""))
 
 
 def read_payload(message: bytes) -> Payload:
@@ -70,8 +78,7 @@ def read_payload(message: bytes) -> Payload:
     if not isinstance(body, dict):
         raise InvalidArgumentError("the body must be a JSON object", field="body")
     metadata = decoded.metadata
-    headers = {each.name.lower(): each.value for each in metadata.headers}
-    return Payload(metadata.type, headers, metadata.client_ip, Fields(body))
+    return Payload(metadata.type, Fields(body), metadata)
 
 
 def write_payload(type_: str, body: bytes) -> bytes:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import NamedTuple
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.http import json_bytes
@@ -45,12 +44,7 @@ _ALWAYS_PRESENT: Mapping[str, Mapping[str, object]] = {
 """The members that Nacos also sends with a failure. The Rust client needs them to parse it."""
 
 
-class _GrpcRequest(NamedTuple):
-    session: NacosSession
-    caller: Caller
-    body: Fields
-
-
+_GrpcRequest = tuple[NacosSession, Caller, Fields]
 _Handler = Callable[[_GrpcRequest], Awaitable[bytes]]
 """Handles one type of request, and returns a JSON fragment for the response.
 
@@ -85,10 +79,8 @@ class GrpcRequests:
             "ConfigBatchListenRequest": ("ConfigChangeBatchListenResponse", self._listen),
         }
 
-    async def answer(
-        self, message: bytes, connection_id: str, address: str, session: NacosSession | None
-    ) -> bytes:
-        """Return the response to a message. `session` is None before the connection's setup."""
+    def begin(self, message: bytes, connection_id: str, *, is_set_up: bool) -> bytes | Payload:
+        """Return the response if it needs no waiting; otherwise the payload to pass to `answer`."""
         try:
             payload = read_payload(message)
             request_id = payload.body.text("requestId")
@@ -97,6 +89,13 @@ class GrpcRequests:
         if payload.type == "ServerCheckRequest":
             check = {"connectionId": connection_id, "supportAbilityNegotiation": True}
             return self._success("ServerCheckResponse", request_id, _members(check))
+        if payload.type == "HealthCheckRequest" and is_set_up:
+            return self._success("HealthCheckResponse", request_id, b"")
+        return payload
+
+    async def answer(self, payload: Payload, address: str, session: NacosSession | None) -> bytes:
+        """Return the response to a request. `session` is None before the connection's setup."""
+        request_id = payload.body.text("requestId")
         if session is None:
             return self._failure(_ERROR, request_id, _UNREGISTERED, "Connection is unregistered.")
         if payload.type == "HealthCheckRequest":
@@ -104,16 +103,13 @@ class GrpcRequests:
         if payload.type not in self._handlers:
             reason = f"ss-govern does not support {payload.type:.80}"
             return self._failure(_ERROR, request_id, _NO_HANDLER, reason)
-        return await self._handled(payload, request_id, address, session)
-
-    async def _handled(
-        self, payload: Payload, request_id: str, address: str, session: NacosSession
-    ) -> bytes:
         type_, handle = self._handlers[payload.type]
         context, caller = self._context, None
         try:
-            caller = context.callers.by_token(payload.headers.get("accesstoken", ""), address)
-            members = await handle(_GrpcRequest(session, caller, payload.body))
+            caller = context.callers.by_token(
+                payload.token if context.access.enforced else "", address
+            )
+            members = await handle((session, caller, payload.body))
         except (UnauthenticatedError, PermissionDeniedError) as error:
             principal = None if caller is None else caller.principal
             context.audit.note(principal, address, context.name, payload.type, error=error)

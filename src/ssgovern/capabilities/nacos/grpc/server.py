@@ -86,7 +86,8 @@ class GrpcConnection(TcpConnection):
         self._grpc = grpc
         self._http2 = Http2Server()
         self._stream: GrpcCall | None = None
-        self._answering: set[GrpcCall] = set()
+        self._answering: dict[GrpcCall, int] = {}
+        """The calls in progress, each with the size of its request."""
         self._answering_bytes = 0
         self._counted_bytes = 0
         self._will_flush = False
@@ -169,7 +170,7 @@ class GrpcConnection(TcpConnection):
                     self._on_unary(call, message)
         except (RemoteProtocolError, InvalidArgumentError) as error:
             self.close(error.message)
-        self._flush_soon()
+        self._flush()
 
     def _on_unary(self, call: GrpcCall, message: bytes | None) -> None:
         if call.path != _UNARY:
@@ -177,19 +178,27 @@ class GrpcConnection(TcpConnection):
         elif message is None:
             self._http2.end(call, CallStatus.INTERNAL)
         else:
-            self._answering.add(call)
+            begun = self._grpc.requests.begin(message, self._id, is_set_up=self.session is not None)
+            if isinstance(begun, bytes):
+                self._respond(call, begun)
+                return
+            self._answering[call] = len(message)
             self._answering_bytes += len(message)
-            self.port.start(self._answer(call, message, self.session))
+            self.port.start(self._answer(call, begun, self.session))
 
-    async def _answer(self, call: GrpcCall, message: bytes, session: NacosSession | None) -> None:
+    async def _answer(self, call: GrpcCall, payload: Payload, session: NacosSession | None) -> None:
         # Since the call arrived, the same read may have set the session up, or closed it.
         session = session or self.session
-        response = await self._grpc.requests.answer(message, self._id, self.address, session)
-        self._answering.remove(call)
-        self._answering_bytes -= len(message)
+        self._respond(call, await self._grpc.requests.answer(payload, self.address, session))
+        self._answering_bytes -= self._answering.pop(call)
+        if self._answering:
+            self._flush_soon()
+        else:
+            self._flush()
+
+    def _respond(self, call: GrpcCall, response: bytes) -> None:
         self._http2.send(call, response)
         self._http2.end(call, CallStatus.OK)
-        self._flush_soon()
 
     def _on_stream(self, call: GrpcCall, message: bytes | None) -> None:
         if self._stream not in (None, call):

@@ -89,6 +89,8 @@ class NacosSession:
 
         If a newer push for the same topic is waiting, it is sent instead.
         """
+        if not self._by_id:
+            return
         before_s = now_s - limits.NACOS_ACKNOWLEDGE_MS / 1000.0
         for each in [each for each in self._by_id.values() if each.sent_s <= before_s]:
             self.forget(each.topic)
