@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.moves import add_first_placement, add_moves, add_progress
 from ssgovern.controller.nodes import (
     NodeRegistration,
@@ -60,6 +61,7 @@ def decide_founding(
     cluster_id: bytes,
     settings: ClusterSettings,
     inherited: tuple[NodeRegistration, ShardMap] | None = None,
+    access: AccessState = EMPTY_ACCESS,
 ) -> Decision:
     """Return the first records of a new cluster's log.
 
@@ -67,7 +69,8 @@ def decide_founding(
     be spread over several entries.
 
     `inherited` is an existing single node with its shard map. That node keeps its data and epochs,
-    and becomes primary again when it registers.
+    and becomes primary again when it registers. `access` holds the first users, tokens and roles,
+    unless that node has its own.
     """
     assert not state.cluster_id, "a cluster is founded once"
     check_settings(settings)
@@ -80,12 +83,15 @@ def decide_founding(
         settings = replace(
             settings, format_version=FORMAT_VERSION_MAX, capabilities=inherited[0].capabilities
         )
-        # Import the users, tokens and roles before `Founded`, so that the cluster never runs
-        # without them.
-        why = clause = f"imported the users, tokens and roles of node {inherited[0].node}"
-        for change in inherited[0].access.in_parts():
-            draft.add(Record(why, AccessChanged(change)), clause)
-            clause = ""
+    source = "access.founding_file"
+    if inherited is not None and (inherited[0].access or not access):
+        access, source = inherited[0].access, f"node {inherited[0].node}"
+    # Import the users, tokens and roles before `Founded`, so that the cluster never runs without
+    # them.
+    why = clause = f"imported the users, tokens and roles of {source}"
+    for change in access.in_parts():
+        draft.add(Record(why, AccessChanged(change)), clause)
+        clause = ""
     draft.add(Record(summary, Founded(cluster_id, settings)))
     if inherited is not None:
         first, old_map = inherited

@@ -122,6 +122,7 @@ async def _check_data(config: ServerConfig) -> bool:
     # cluster keeps its users and tokens in the metadata log, which this check does not read.
     if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
         check_set_up(config, access)
+        access_store.founding_access(config.access.founding_file if config.is_clustered else "")
     return False
 
 

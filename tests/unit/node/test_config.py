@@ -109,6 +109,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "tls.ca": "a",
         "tls.client_auth": "optional",
         "access.admin_token_hash": "a1:" + "0f" * 32,
+        "access.founding_file": "founding.access",
     }
     (tmp_path / "secret").write_text("0123456789abcdef\n", encoding="utf-8")
     (tmp_path / "keys").write_text("0f" * 32, encoding="utf-8")

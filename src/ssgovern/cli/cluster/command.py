@@ -13,6 +13,7 @@ import difflib
 import click
 
 from ssgovern.cli.cluster.health import examine
+from ssgovern.cli.cluster.init.command import init
 from ssgovern.cli.cluster.join import join
 from ssgovern.cli.cluster.recover import recover, rejoin
 from ssgovern.cli.cluster.secret import secret
@@ -51,6 +52,7 @@ _REPLAY_S = 10.0
 
 _EXAMPLES = """\b
 Examples:
+  ss-govern cluster init HOST HOST HOST     write the files of a secure cluster
   ss-govern cluster status                  health, nodes and suggested fixes
   ss-govern cluster leave 4 --wait          move all shards off node 4, then remove it
   ss-govern cluster transfer 17 2           node 2 becomes primary of shard 17
@@ -60,9 +62,10 @@ Examples:
 
 @click.group(epilog=_EXAMPLES)
 def cluster() -> None:
-    """Inspect and administer a cluster."""
+    """Set up, inspect and administer a cluster."""
 
 
+cluster.add_command(init)
 cluster.add_command(join)
 cluster.add_command(secret)
 cluster.add_command(recover)

@@ -181,7 +181,7 @@ def id_in(data_dir: Path) -> int | None:
         raise ConfigError(f"cannot read {data_dir / _IDENTITY_FILE}: {error}") from error
 
 
-def toml_of(flags: Mapping[str, str | bool | None]) -> str:
+def toml_of(flags: Mapping[str, str | int | None]) -> str:
     """Render settings with dotted keys as TOML."""
     tables: dict[str, list[str]] = {"": []}
     for key, value in flags.items():

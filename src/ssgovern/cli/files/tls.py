@@ -28,9 +28,9 @@ Examples:
   ss-govern server --tls-cert tls/node-1.pem --tls-key tls/node-1.key --tls-ca tls/ca.pem
   ss-govern services --tls-ca tls/ca.pem
 \b
-Not for production: anyone who can read DIR can impersonate any node. In production, use your
-own CA (docs/tls.md lists the requirements). Run it again with the same DIR to issue
-more certificates from the same CA.
+Anyone who can read DIR can impersonate any node. For production, use `ss-govern cluster init`
+or your own CA (docs/tls.md lists the requirements). If DIR has a CA, such as the folder `operator`
+of `cluster init`, that CA issues the certificates.
 """
 
 
@@ -77,7 +77,7 @@ def tls() -> None:
 )
 @click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # noqa: ARG001
-    """Generate a CA, a certificate for each node and one for a client. Not for production."""
+    """Generate a CA, a certificate for each node and one for a client."""
     now = datetime.datetime.now(datetime.UTC)
     made: list[Path] = []
     try:
@@ -102,9 +102,8 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
         raise ConfigError(f"cannot write {place}: {error.strerror or error}") from None
     for path in made:
         click.echo(f"{path}   and its key, {path.with_suffix('.key')}")
-    click.echo(
-        "for testing only: anyone who can read this directory can impersonate any node", err=True
-    )
+    testing = "for testing only: " if out / "ca.pem" in made else ""
+    click.echo(f"{testing}anyone who can read this directory can impersonate any node", err=True)
     return EXIT_OK
 
 

@@ -2,15 +2,18 @@
 
 The file is replaced atomically (write, fsync, rename). A cluster keeps this state in the metadata
 log instead. When a cluster is founded, it imports the file of the founding node, and of no other.
+`access.founding_file` has the same format.
 """
 
 from __future__ import annotations
 
 import binascii
+from pathlib import Path
 
 from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.access_codec import change_from_wire, change_to_wire
 from ssgovern.errors import (
+    ConfigError,
     CorruptionError,
     DiskFullError,
     InvalidArgumentError,
@@ -34,9 +37,21 @@ def load(disk: Disk) -> AccessState:
     Raises CorruptionError or UnsupportedVersionError if the file is unreadable. Ignoring such a
     file would admit everyone or lock everyone out.
     """
-    if FILE not in disk.names():
-        return EMPTY_ACCESS
-    content = disk.read(FILE)
+    return _parse(disk.read(FILE)) if FILE in disk.names() else EMPTY_ACCESS
+
+
+def founding_access(path: str) -> AccessState:
+    """Return the state in `access.founding_file`, if that is set. Raises ConfigError."""
+    try:
+        return _parse(Path(path).read_bytes()) if path else EMPTY_ACCESS
+    except OSError as error:
+        problem = f"cannot be read: {error.strerror}"
+    except CorruptionError:
+        problem = "is damaged: copy it again from what `ss-govern cluster init` wrote"
+    raise ConfigError(f"access.founding_file = {path!r}: {problem}", key="access.founding_file")
+
+
+def _parse(content: bytes) -> AccessState:
     head, _, rest = content.partition(b"\n")
     if not head.startswith(_MAGIC):
         raise _corrupt("not an access file")
@@ -53,14 +68,18 @@ def load(disk: Disk) -> AccessState:
         raise _corrupt(error.message) from error
 
 
+def content_of(state: AccessState) -> bytes:
+    """Return the bytes of a file that holds `state`."""
+    body = encode(change_to_wire(state.whole()))
+    return b"\n".join((_MAGIC + _FORMAT, _checksum(body), body))
+
+
 async def save(disk: Disk, state: AccessState) -> None:
     """Replace the stored state atomically. Raises DiskFullError, StorageFailedError."""
-    body = encode(change_to_wire(state.whole()))
-    content = b"\n".join((_MAGIC + _FORMAT, _checksum(body), body))
     try:
         if _TEMPORARY in disk.names():
             await disk.remove(_TEMPORARY)
-        await disk.append(_TEMPORARY, [content], sync=True)
+        await disk.append(_TEMPORARY, [content_of(state)], sync=True)
         await disk.rename(_TEMPORARY, FILE)
         await disk.sync_directory()
     except OSError as error:

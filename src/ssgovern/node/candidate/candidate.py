@@ -11,11 +11,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 
 from ssgovern.capability import with_entries
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.rows import NOBODY
 from ssgovern.controller.state import FORMAT_VERSION_MAX, ClusterSettings
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import NodeId, ShardMap
+from ssgovern.node.access.store import founding_access
 from ssgovern.node.candidate.controller_driver import ControllerDriver
 from ssgovern.node.candidate.founding import Claim, claims_of
 from ssgovern.node.candidate.raft_driver import SETTINGS, RaftDriver
@@ -76,6 +78,7 @@ class Candidate:
         metadata: Metadata,
         links: PeerLinks,
         settings: ClusterSettings,
+        access: AccessState,
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None],
         on_role: Callable[[], None],
     ) -> None:
@@ -103,6 +106,7 @@ class Candidate:
             settings=settings,
             claims=self._claims,
             inherited=inherited,
+            access=access,
             addresses=dict(me.candidates),
         )
 
@@ -126,6 +130,7 @@ class Candidate:
         because a node that forgot its vote could vote twice. Raises the same errors as
         `RaftStorage.open`.
         """
+        access = EMPTY_ACCESS if me.cluster_id else founding_access(config.access.founding_file)
         voters = tuple(sorted(node for node, _ in me.candidates))
         if began_before:
             first = None
@@ -156,7 +161,9 @@ class Candidate:
             raft.campaign()
         restored = {} if me.cluster_id else restored_cluster(open_disk(config.data_dir))
         settings = settings_at_founding(config, len(voters), restored)
-        return cls(me, raft, storage, runtime, metadata, links, settings, inherited, on_role)
+        return cls(
+            me, raft, storage, runtime, metadata, links, settings, access, inherited, on_role
+        )
 
     def start(self, group: TaskGroup) -> list[asyncio.Task[None]]:
         """Start the Raft and controller tasks. The caller must cancel them."""

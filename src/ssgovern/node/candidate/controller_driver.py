@@ -27,6 +27,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from ssgovern import limits
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.access_codec import command_from_wire
 from ssgovern.controller.codec import (
     encode_entry,
@@ -103,12 +104,13 @@ class ControllerDriver:
         settings: ClusterSettings,
         claims: Callable[[], Mapping[NodeId, Claim]],
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
+        access: AccessState = EMPTY_ACCESS,
         addresses: Mapping[NodeId, str] | None = None,
     ) -> None:
         """Set up the driver of the candidate `me`.
 
-        `settings`, `claims` and `inherited` are only passed on to `Founder`. `addresses` are the
-        candidates' configured addresses, used to redirect requests to the controller.
+        `settings`, `claims`, `inherited` and `access` are only passed on to `Founder`. `addresses`
+        are the candidates' configured addresses, used to redirect requests to the controller.
         """
         self._me = me
         self._log = consensus
@@ -127,7 +129,14 @@ class ControllerDriver:
         self._ending: dict[NodeId, None] = {}
         self._feed = MetadataFeed(metadata, links, self._members)
         self._founder = Founder(
-            me, consensus, metadata, runtime, settings=settings, claims=claims, inherited=inherited
+            me,
+            consensus,
+            metadata,
+            runtime,
+            settings=settings,
+            claims=claims,
+            inherited=inherited,
+            access=access,
         )
         metadata.record_listeners.append(self._on_records)
         metadata.listeners.append(lambda _change: self._woken.set())

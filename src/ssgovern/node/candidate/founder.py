@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.controller import decide_founding
 from ssgovern.controller.nodes import NodeRegistration
@@ -42,8 +43,9 @@ class Founder:
         settings: ClusterSettings,
         claims: Callable[[], Mapping[NodeId, Claim]],
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
+        access: AccessState = EMPTY_ACCESS,
     ) -> None:
-        """Prepare to found a cluster with `settings`.
+        """Prepare to found a cluster with `settings`, and the users, tokens and roles in `access`.
 
         The new cluster places its shards once all candidates have joined. `claims` returns the
         cluster ids of every connected candidate, including this one.
@@ -64,6 +66,7 @@ class Founder:
         self._settings = settings
         self._claims = claims
         self._inherited = inherited
+        self._access = access
 
     async def maybe_found(self) -> None:
         """Found the cluster if all candidates are connected and none is in a cluster already."""
@@ -95,7 +98,9 @@ class Founder:
         if step.inherits and inherited is None:
             self._report_trouble("waiting for this node's data to be loaded", loud=False)
             return
-        decision = decide_founding(self._metadata.state, step.cluster_id, self._settings, inherited)
+        decision = decide_founding(
+            self._metadata.state, step.cluster_id, self._settings, inherited, self._access
+        )
         brought = [each for each in decision.records if isinstance(each.change, AccessChanged)]
         try:
             for records in (*((each,) for each in brought), decision.records[len(brought) :]):

@@ -281,7 +281,7 @@ class ClusterConfig(Section):
 
 
 class AccessConfig(Section):
-    """`[access]`: the bootstrap admin token."""
+    """`[access]`: the credentials that exist before any have been created."""
 
     admin_token_hash: Annotated[
         str,
@@ -290,6 +290,12 @@ class AccessConfig(Section):
             "what `ss-govern access init --cluster` prints, the same on every node", several=True
         ),
         Field(description="id and hash of a token that is admin on this node; not the token"),
+    ] = ""
+    founding_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="first users, tokens and roles of a new cluster, from `cluster init`"),
     ] = ""
 
 

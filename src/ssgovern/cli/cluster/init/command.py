@@ -1,0 +1,281 @@
+"""`cluster init`: write a folder for each machine of a secure cluster, and one for the operator.
+
+Contacts no node. Invariant: everything is validated before the first file is written, and no file
+is overwritten; `--add` only appends to the operator's list of nodes.
+"""
+
+from __future__ import annotations
+
+import datetime
+import ipaddress
+import json
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ssgovern.cli.exits import EXIT_OK
+from ssgovern.errors import ConfigError
+from ssgovern.limits import PROCESS_ID_STEP
+from ssgovern.model.hosts import Address, is_any, is_loopback, parse_address
+
+if TYPE_CHECKING:
+    from ssgovern.cli.cluster.init.folders import Folder, PlannedNode, Shared
+
+_PORTS = {
+    "nacos": 8848,
+    "eureka": 8761,
+    "consul": 8500,
+    "zookeeper": 2181,
+    "dns": 8600,
+    "seata": 8091,
+}
+_OPERATOR, _GATEWAY = "operator", "gateway"
+_NODES, _CHOICES = "nodes", "cluster.json"
+
+_HELP = """\b
+Examples:
+  ss-govern cluster init 10.0.0.1 10.0.0.2 10.0.0.3
+  ss-govern cluster init a.example b.example c.example --collector --gateway --ports nacos,dns
+  ss-govern cluster init 10.0.0.4 --add                 one more node, later
+\b
+An ADDRESS is the HOST or HOST:PORT at which clients and the other nodes reach a node. Its console
+is one port higher. The first three nodes vote; of fewer, only the first. TLS, access control and
+the encryption of secret items are on. Copy each folder to its machine, and run its install.sh
+(systemd) or start.sh (foreground). The folder `operator` stays with you.
+"""
+
+
+@click.command(epilog=_HELP)
+@click.argument("addresses", metavar="ADDRESS...", nargs=-1)
+@click.option(
+    *("-o", "--out"),
+    type=click.Path(path_type=Path, file_okay=False),
+    default="cluster",
+    show_default=True,
+    metavar="DIR",
+    help="Where to write the folders.",
+)
+@click.option("--collector", is_flag=True, help="Collect telemetry on the first of these nodes.")
+@click.option("--gateway", is_flag=True, help="Also write a folder for gateways.")
+@click.option(
+    "--ports",
+    default="",
+    metavar="NAME[=PORT],...",
+    help=f"Serve the clients of {', '.join(_PORTS)}.",
+)
+@click.option(
+    "--seata-networks",
+    default="",
+    metavar="CIDR,...",
+    help="The networks that may use Seata's port, whose clients have no credentials.",
+)
+@click.option("--zones", default="", metavar="ZONE,...", help="The zone of each node, in order.")
+@click.option(
+    "--names",
+    default="",
+    metavar="HOST,...",
+    help="Further names for all certificates, such as a load balancer's.",
+)
+@click.option("--add", is_flag=True, help="Add nodes or the gateway to the cluster in DIR.")
+@click.option(
+    "--id",
+    "first_id",
+    type=click.IntRange(1, PROCESS_ID_STEP - 1),
+    help="With --add: the new node's id, if `cluster join` has used the next one.",
+)
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
+def init(
+    addresses: tuple[str, ...],
+    out: Path,
+    collector: bool,
+    gateway: bool,
+    ports: str,
+    seata_networks: str,
+    zones: str,
+    names: str,
+    add: bool,
+    first_id: int | None,
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
+) -> int:
+    """Write the files of a secure cluster: a folder for each node, and one for you."""
+    try:
+        from ssgovern.cli.cluster.init import folders
+    except ModuleNotFoundError as error:
+        raise click.ClickException(
+            f"this command needs the package {error.name}: pip install 'ss-govern[server]'"
+        ) from error
+
+    given = _addresses(addresses)
+    if not given and (collector or not (add and gateway)):
+        raise click.UsageError("name the nodes' addresses, such as 10.0.0.1 10.0.0.2 10.0.0.3")
+    if zones and len(_listed(zones)) != len(given):
+        raise click.UsageError(f"--zones needs one zone for each of the {len(given)} addresses")
+    now = datetime.datetime.now(datetime.UTC)
+    if add:
+        if ports or seata_networks or names:
+            raise click.UsageError("an added node gets the --ports and --names of the first ones")
+        operator, shared, known = _read_operator(out / _OPERATOR)
+    else:
+        if first_id is not None:
+            raise click.UsageError("--id needs --add")
+        operator, token_id = folders.founding_files(now)
+        networks = ",".join(_listed(seata_networks))
+        shared = folders.Shared(_ports(ports, networks), networks, _listed(names), token_id)
+        known = []
+    first_id = first_id or 1 + max((node.id for node in known), default=0)
+    new = [
+        folders.PlannedNode(
+            first_id + n, address, _listed(zones)[n] if zones else "", collector and n == 0
+        )
+        for n, address in enumerate(given)
+    ]
+    nodes = [*known, *new]
+    _check_together(nodes, shared)
+    candidates = [] if add else new[: 3 if len(new) >= 3 else 1]
+    made = {
+        f"node-{node.id}": folders.node_folder(node, nodes, candidates, shared, operator, now)
+        for node in new
+    }
+    if gateway:
+        made[_GATEWAY] = folders.gateway_folder(nodes, operator)
+    if not add:
+        made[_OPERATOR] = operator | {
+            "env": folders.operator_settings(out.absolute() / _OPERATOR, nodes),
+            _CHOICES: json.dumps(shared._asdict(), indent=2).encode(),
+        }
+    _write(out, made, new, is_added=add)
+    _print_steps(out, new, shared, gateway_port=folders.GATEWAY_PORT if gateway else 0, add=add)
+    return EXIT_OK
+
+
+# --- what was given --------------------------------------------------------------------------
+
+
+def _listed(text: str) -> list[str]:
+    return text.replace(",", " ").split()
+
+
+def _addresses(texts: Sequence[str]) -> list[Address]:
+    found: list[Address] = []
+    for text in _listed(" ".join(texts)):
+        try:
+            address = parse_address(text).folded
+        except ValueError as error:
+            raise click.UsageError(f"{text!r} is not HOST or HOST:PORT. {error}") from None
+        if is_any(address.host) or not 0 < address.port < 65535:
+            raise click.UsageError(f"nobody can dial {text}: name the machine's address")
+        if any(each.host == address.host and abs(each.port - address.port) < 2 for each in found):
+            raise click.UsageError(f"{text} is taken: each node needs its port and the next one")
+        found.append(address)
+    return found
+
+
+def _ports(text: str, seata_networks: str) -> dict[str, int]:
+    ports = {}
+    for name, _, port in (each.partition("=") for each in _listed(text.lower())):
+        if name not in _PORTS or (port and not (port.isdecimal() and 0 < int(port) < 65536)):
+            raise click.UsageError(f"--ports: expected NAME or NAME=PORT, of {', '.join(_PORTS)}")
+        ports[name] = int(port or _PORTS[name])
+    if ("seata" in ports) != bool(seata_networks):
+        raise click.UsageError(
+            "--ports seata and --seata-networks go together: Seata's clients send no credentials,"
+            " so name the applications' networks, such as 10.1.0.0/16"
+        )
+    for network in _listed(seata_networks):
+        try:
+            ipaddress.ip_network(network)
+        except ValueError as error:
+            raise click.UsageError(f"--seata-networks: {error}") from None
+    return ports
+
+
+def _check_together(nodes: Sequence[PlannedNode], shared: Shared) -> None:
+    if len({is_loopback(node.address.host) for node in nodes}) > 1:
+        raise click.UsageError("other machines cannot reach a loopback address: name its own")
+    if len({node.id for node in nodes}) < len(nodes):
+        raise click.UsageError("that --id has been used, and ids are never reused")
+    for node in nodes:
+        ports = [node.address.port, node.address.port + 1, *shared.ports.values()]
+        if twice := [port for port in ports if ports.count(port) > 1]:
+            raise click.UsageError(f"{node.address.host} would use the port {twice[0]} twice")
+
+
+# --- files -----------------------------------------------------------------------------------
+
+
+def _read_operator(folder: Path) -> tuple[Folder, Shared, list[PlannedNode]]:
+    from ssgovern.cli.cluster.init.folders import SHARED, PlannedNode, Shared
+
+    try:
+        shared = Shared(**json.loads((folder / _CHOICES).read_bytes()))
+        lines = (folder / _NODES).read_text("utf-8").split()
+        pairs = [line.split("@") for line in lines]
+        nodes = [PlannedNode(int(node_id), parse_address(at)) for node_id, at in pairs]
+        needed = (*SHARED, "ca.key", "admin.token", "gateway.token")
+        return {name: (folder / name).read_bytes() for name in needed}, shared, nodes
+    except OSError as error:
+        raise ConfigError(
+            f"cannot read {error.filename}: {error.strerror}; --add needs the --out of the first"
+            " `cluster init`"
+        ) from None
+    except (ValueError, TypeError):
+        raise ConfigError(f"{_CHOICES} or {_NODES} in {folder} is damaged: restore it") from None
+
+
+def _write(
+    out: Path, made: Mapping[str, Folder], new: Sequence[PlannedNode], *, is_added: bool
+) -> None:
+    if taken := [out / name for name in made if os.path.lexists(out / name)]:
+        how = "move it away" if is_added else "pass --add to add nodes, or choose another --out"
+        raise ConfigError(f"{taken[0]} exists, and nothing was written: {how}")
+    try:
+        out.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for name, folder in made.items():
+            (out / name).mkdir(mode=0o700)
+            # The command is often run in a checkout, from which secrets must not be committed.
+            for file, content in {**folder, ".gitignore": b"*\n"}.items():
+                path = out / name / file
+                path.touch(0o700 if file.endswith(".sh") else 0o600, exist_ok=False)
+                path.write_bytes(content)
+        with (out / _OPERATOR / _NODES).open("a", encoding="utf-8") as listed:
+            listed.writelines(f"{node.id}@{node.address}\n" for node in new)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot write {error.filename or out}: {error.strerror}; delete the unfinished"
+            f" folders ({', '.join(made)}) before you try again"
+        ) from None
+
+
+def _print_steps(
+    out: Path, new: Sequence[PlannedNode], shared: Shared, *, gateway_port: int, add: bool
+) -> None:
+    operator = out / _OPERATOR
+    for node in new:
+        collector = ", with the collector" if node.has_collector else ""
+        click.echo(f"{out / f'node-{node.id}'}    for {node.address}{collector}")
+    if gateway_port:
+        click.echo(f"{out / _GATEWAY}   for each gateway's machine; it serves port {gateway_port}")
+    if not add:
+        click.echo(f"{operator}  for you alone: the CA's key and the admin's credentials")
+    first, host = (f"node-{new[0].id}", new[0].address.host) if new else (_GATEWAY, "HOST")
+    target = f"[{host}]" if ":" in host else host
+    click.echo(f"""
+Copy each folder to its machine, and start it (without systemd: start.sh):
+  scp -r {shlex.quote(str(out / first))} {target}: && ssh -t {host} sudo sh {first}/install.sh
+Then check the cluster:
+  . {shlex.quote(str(operator / "env"))} && ss-govern doctor
+""")
+    if add:
+        click.echo(f"The secrets are those in {operator}; update them there after a rotation.")
+        return
+    console = Address(host, new[0].address.port + 1)
+    click.echo(f"Console: https://{console}, user admin, password in {operator}/admin.password")
+    click.echo(f"Browsers and clients must trust {operator}/ca.pem. Back up {operator}.")
+    if "dns" in shared.ports:
+        click.echo("DNS has no credentials: whoever reaches its port can look up every service.")
+    if len(new) < 3:
+        click.echo("Only a cluster of three nodes or more survives the loss of any one.")

@@ -1,0 +1,220 @@
+"""Builds the contents of the folders that `cluster init` writes. Writes nothing itself.
+
+Invariants: the CA's key and the admin's credentials are only in the operator's folder, and a
+gateway's folder has no secret but its own token. Paths begin with `./`, so that a folder runs where
+it is; `install.sh` makes them absolute.
+"""
+
+from __future__ import annotations
+
+import datetime
+import ipaddress
+import secrets
+import shlex
+from collections.abc import Mapping, Sequence
+from importlib import resources
+from pathlib import Path
+from typing import NamedTuple
+
+from ssgovern.cli.cluster.join import toml_of
+from ssgovern.cli.new_secret import new_secret
+from ssgovern.controller.access import (
+    ADMIN,
+    EMPTY_ACCESS,
+    AccessChange,
+    Grant,
+    Role,
+    Token,
+    User,
+)
+from ssgovern.model.hosts import Address, is_loopback
+from ssgovern.node.access.passwords import hash_now
+from ssgovern.node.access.store import content_of
+from ssgovern.node.tls.certificates import CertifiedKey, issue, make_ca
+from ssgovern.service.access import new_token, token_hash
+
+Folder = dict[str, bytes]
+"""The contents of files, by name."""
+
+SHARED = ("ca.pem", "cluster.secret", "config.keys")
+"""The operator's files that every node has too."""
+GATEWAY_PORT = 8080
+_OTLP_PORTS = {"telemetry.http_port": 4318, "telemetry.grpc_port": 4317}
+_PORT_STEP = 10
+_KEY_BYTES = 32
+_GATEWAY_ROLE = Role(
+    "gateway",
+    (
+        Grant("default", "*/*", ("read", "config-read")),
+        Grant("default", "default/gateway", ("register",)),
+    ),
+)
+
+
+class Shared(NamedTuple):
+    """The choices that also apply to nodes that are added later."""
+
+    ports: Mapping[str, int]
+    """The ports for other registries' clients, by section."""
+    seata_networks: str
+    names: Sequence[str]
+    """Further names in every certificate."""
+    first_token_id: str
+
+
+class PlannedNode(NamedTuple):
+    """What distinguishes one node from the others."""
+
+    id: int
+    address: Address
+    zone: str = ""
+    has_collector: bool = False
+
+
+def founding_files(now: datetime.datetime) -> tuple[Folder, str]:
+    """Generate a new cluster's credentials; return the operator's files and the token's id."""
+    ca = make_ca(f"ss-govern CA {secrets.token_hex(4)}", now)
+    admin, gateway = new_token(secrets.token_bytes), new_token(secrets.token_bytes)
+    password, now_ms = secrets.token_urlsafe(15), int(now.timestamp() * 1000)
+    roles = (_GATEWAY_ROLE.name,)
+    access = AccessChange(
+        users=(User("admin", hash_now(password), (ADMIN,)),),
+        tokens=(Token(gateway.id, gateway.hash, "", roles, "cluster init: gateways", now_ms),),
+        roles=(_GATEWAY_ROLE,),
+    )
+    lines = {
+        "admin.token": admin.text,
+        "admin.password": password,
+        "gateway.token": gateway.text,
+        "cluster.secret": new_secret(),
+        "config.keys": secrets.token_hex(_KEY_BYTES),
+    }
+    return {
+        **{name: f"{line}\n".encode() for name, line in lines.items()},
+        "ca.pem": ca.cert,
+        "ca.key": ca.key,
+        "founding.access": content_of(EMPTY_ACCESS.changed(access)),
+    }, admin.id
+
+
+def operator_settings(folder: Path, nodes: Sequence[PlannedNode]) -> bytes:
+    """Return the script that points the command line at the cluster."""
+    variables = {
+        "SS_GOVERN_SERVER": _servers(nodes),
+        "SS_GOVERN_TLS_CA": str(folder / "ca.pem"),
+        "SS_GOVERN_TOKEN_FILE": str(folder / "admin.token"),
+    }
+    lines = [f"export {name}={shlex.quote(value)}\n" for name, value in variables.items()]
+    return "".join(["unset SS_GOVERN_TOKEN\n", *lines]).encode()
+
+
+def node_folder(
+    node: PlannedNode,
+    nodes: Sequence[PlannedNode],
+    candidates: Sequence[PlannedNode],
+    shared: Shared,
+    operator: Folder,
+    now: datetime.datetime,
+) -> Folder:
+    """Return the files of one of `nodes`. `candidates` is empty if the cluster exists already."""
+    host = node.address.host
+    listen = host if is_loopback(host) else _any_host(nodes)
+    others = [each for each in nodes if each.address != node.address]
+    # Nodes that share a host, as in a trial, cannot share its ports.
+    shift = _PORT_STEP * sum(each.address.host == host and each.id < node.id for each in others)
+    settings: dict[str, str | int | None] = {
+        "data_dir": "./data",
+        "node.id": node.id,
+        "node.name": f"node-{node.id}",
+        "node.zone": node.zone or None,
+        "listen.host": listen,
+        "listen.port": node.address.port,
+        "listen.advertise": str(node.address),
+        "http.host": listen,
+        "http.port": node.address.port + 1,
+        "cluster.secret_file": "./cluster.secret",
+        "access.admin_token_hash": _first_token_hash(operator, shared),
+        "tls.cert": "./node.pem",
+        "tls.key": "./node.key",
+        "tls.ca": "./ca.pem",
+        "config.keys_file": "./config.keys",
+        "telemetry.start": "always" if node.has_collector else "never",
+    }
+    folder = {name: operator[name] for name in SHARED}
+    if node in candidates:
+        settings["cluster.candidates"] = ",".join(f"{n.id}@{n.address}" for n in candidates)
+        settings["cluster.copies"] = 1 if len(nodes) == 1 else None
+        settings["access.founding_file"] = "./founding.access"
+        folder["founding.access"] = operator["founding.access"]
+    else:
+        settings["cluster.join"] = _servers(candidates or others)
+    if node.has_collector and shift:
+        settings |= {key: port + shift for key, port in _OTLP_PORTS.items()}
+    for name, port in shared.ports.items():
+        settings |= {f"{name}.host": listen, f"{name}.port": port + shift}
+    if "dns" in shared.ports:
+        # An answer over UDP must come from the address that was asked.
+        settings["dns.host"] = host if _is_ip(host) else listen
+        settings["dns.anonymous_roles"] = "reader"
+    if "seata" in shared.ports:
+        settings["seata.allowed_networks"] = shared.seata_networks
+        settings["seata.anonymous_roles"] = "transactions-client"
+
+    ca = CertifiedKey(operator["ca.pem"], operator["ca.key"])
+    names = list(dict.fromkeys((host, *shared.names, "localhost", "127.0.0.1")))
+    own = issue(ca, f"node-{node.id}", names, now, server=True)
+    head = "# `ss-govern server --help` lists all keys.\n"
+    return {
+        **folder,
+        "ss-govern.toml": (head + toml_of(settings)).encode(),
+        "node.pem": own.cert,
+        "node.key": own.key,
+        **_packaged("ss-govern.service"),
+    }
+
+
+def gateway_folder(nodes: Sequence[PlannedNode], operator: Folder) -> Folder:
+    """Return the files of a gateway, which any number of machines may use."""
+    settings = f"""\
+# For HTTPS, add --certificates DIR --tls-port 443. See `ss-govern gateway --help`.
+GATEWAY_OPTIONS="--host {_any_host(nodes)} --port {GATEWAY_PORT}"
+SS_GOVERN_SERVER="{_servers(nodes)}"
+SS_GOVERN_TLS_CA="./ca.pem"
+SS_GOVERN_TOKEN_FILE="./gateway.token"
+SS_GOVERN_STATE_DIR="./data"
+"""
+    return {
+        **{name: operator[name] for name in ("ca.pem", "gateway.token")},
+        "gateway.env": settings.encode(),
+        **_packaged("ss-govern-gateway.service"),
+    }
+
+
+def _first_token_hash(operator: Folder, shared: Shared) -> str | None:
+    """Return the first token's line, unless the operator has replaced that token."""
+    start = f"ssg_{shared.first_token_id}_"
+    token = operator["admin.token"].decode(errors="replace").strip()
+    if not token.startswith(start):
+        return None
+    return f"{shared.first_token_id}:{token_hash(token.removeprefix(start)).hex()}"
+
+
+def _is_ip(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _servers(nodes: Sequence[PlannedNode]) -> str:
+    return ",".join(dict.fromkeys(str(node.address) for node in nodes))
+
+
+def _any_host(nodes: Sequence[PlannedNode]) -> str:
+    return "::" if any(":" in node.address.host for node in nodes) else "0.0.0.0"
+
+
+def _packaged(unit: str) -> Folder:
+    files = resources.files(__package__) / "files"
+    return {name: (files / name).read_bytes() for name in (unit, "install.sh", "start.sh")}
