@@ -53,9 +53,12 @@ def change(
         state.nodes[NEW] = row
         told.append(list(members))
 
+    async def until_replayed(_node: NodeId) -> None:
+        assert NEW not in told[-1] or NEW in log.learners, "it must see that it is no candidate"
+
     async def main(_: SimRuntime) -> None:
         try:
-            outcome.append(await change_candidates(log, state, ME, wanted, tell))
+            outcome.append(await change_candidates(log, state, ME, wanted, tell, until_replayed))
         except (InvalidArgumentError, NotFoundError) as error:
             outcome.append(error)
 
@@ -72,7 +75,7 @@ def test_adding_a_candidate_waits_for_catch_up() -> None:
     log = FakeLog(refusals=5)
     sentence, told = change(log, AddCandidate(NEW))
     assert sentence == "Node 4 is a candidate now."
-    assert told == [[1, 2, 3, 4]]
+    assert told == [[1, 2, 3], [1, 2, 3, 4]]
     assert log.candidates == (1, 2, 3, 4)
     assert log.learners == ()
 

@@ -125,6 +125,8 @@ class ControllerDriver:
         self._woken = Signal()
         self._last_run_ms = self._now_ms()
         self._changing_candidates = False
+        # The metadata index in each node's last heartbeat.
+        self._replayed: dict[NodeId, int] = {}
         # The nodes whose fencing is being written to the log. Their leases must not be renewed.
         self._ending: dict[NodeId, None] = {}
         self._feed = MetadataFeed(metadata, links, self._members)
@@ -447,6 +449,7 @@ class ControllerDriver:
             if tail.shard < len(controller.state.rows)
         }
         controller.record_heartbeat(node, heartbeat.session, now_ms, positions)
+        self._replayed[node] = heartbeat.index
         controller.note_full(node, full=heartbeat.disk_full)
         controller.note_known(node, heartbeat.format_max, heartbeat.capabilities)
         lease_ms = limits.NODE_LEASE_MS if self._may_grant(node, now_ms) else 0
@@ -537,7 +540,12 @@ class ControllerDriver:
         self._changing_candidates = True
         try:
             sentence = await change_candidates(
-                self._log, controller.state, self._me, wanted, self._record_candidates
+                self._log,
+                controller.state,
+                self._me,
+                wanted,
+                self._record_candidates,
+                self._until_replayed,
             )
         finally:
             self._changing_candidates = False
@@ -547,6 +555,14 @@ class ControllerDriver:
 
     async def _record_candidates(self, members: tuple[NodeId, ...]) -> None:
         await self._decide(Candidates(members))
+
+    async def _until_replayed(self, node: NodeId) -> None:
+        index = self._metadata.index
+        # Only a new heartbeat counts, because the node may have restarted with less metadata.
+        self._replayed.pop(node, None)
+        while self._replayed.get(node, -1) < index:
+            await asyncio.sleep(limits.NODE_HEARTBEAT_MS / 5000.0)
+            self._require_active()
 
 
 def _request_of(

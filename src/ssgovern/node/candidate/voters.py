@@ -40,14 +40,16 @@ async def change_candidates(
     me: NodeId,
     wanted: AddCandidate | RemoveCandidate,
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
+    until_replayed: Callable[[NodeId], Awaitable[None]],
 ) -> str:
     """Add or remove one candidate; return a description of the result.
 
-    `record` is a callback that writes a list of candidates to the metadata. Raises
-    InvalidArgumentError or NotFoundError if the change is invalid or times out.
+    `record` is a callback that writes a list of candidates to the metadata. `until_replayed`
+    waits until a node has replayed the present metadata. Raises InvalidArgumentError or
+    NotFoundError if the change is invalid or times out.
     """
     if isinstance(wanted, AddCandidate):
-        return await _add(members, state, wanted.node, record)
+        return await _add(members, state, wanted.node, record, until_replayed)
     return await _remove(members, state, me, wanted.node)
 
 
@@ -56,13 +58,11 @@ async def _add(
     state: ClusterState,
     node: NodeId,
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
+    until_replayed: Callable[[NodeId], Awaitable[None]],
 ) -> str:
-    if node not in state.nodes:
-        # The node may have registered just now. A Raft follower can show the node before the
-        # controller has applied its registration, so wait for the controller to catch up. Recording
-        # the current candidates again does that: it changes nothing, but returns only after the
-        # decision in progress has been applied.
-        await record((*members.candidates, *members.learners))
+    # The metadata may lack the node's registration, which a Raft follower can show first, or its
+    # removal a moment ago. Recording the current candidates brings it up to date.
+    await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:
         return f"Node {node} is a candidate already."
@@ -72,6 +72,12 @@ async def _add(
             "candidate",
             field="node_id",
         )
+    try:
+        async with asyncio.timeout(limits.CANDIDATE_CATCH_UP_MS / 1000.0):
+            # A node that lost its votes starts Raft only after it has seen that it is no candidate.
+            await until_replayed(node)
+    except TimeoutError:
+        raise _not_caught_up(node) from None
     await record((*members.candidates, node))
     try:
         async with asyncio.timeout(limits.CANDIDATE_CATCH_UP_MS / 1000.0):
@@ -79,12 +85,16 @@ async def _add(
             await _change_members(members, (*members.candidates, node), ())
     except TimeoutError:
         await _change_members(members, [voter for voter in members.candidates if voter != node], ())
-        # Do not raise UnavailableError here: the forwarding node would keep retrying.
-        raise InvalidArgumentError(
-            f"node {node} did not catch up with the metadata log in time: it was not added",
-            field="node_id",
-        ) from None
+        raise _not_caught_up(node) from None
     return f"Node {node} is a candidate now."
+
+
+def _not_caught_up(node: NodeId) -> InvalidArgumentError:
+    # Not UnavailableError: the forwarding node would keep retrying.
+    return InvalidArgumentError(
+        f"node {node} did not catch up with the metadata log in time: it was not added",
+        field="node_id",
+    )
 
 
 async def _remove(members: Members, state: ClusterState, me: NodeId, node: NodeId) -> str:
