@@ -57,6 +57,7 @@ class _Link:
         "failure",
         "hello",
         "is_refused",
+        "is_taken_for_copy",
         "is_removed",
         "node",
         "proven",
@@ -73,6 +74,7 @@ class _Link:
         self.hello: PeerHello | None = None
         self.proven: Proven | None = None
         self.is_refused = False
+        self.is_taken_for_copy = False
         self.is_removed = False
         """Set when the peer is removed; the link's task is about to end."""
         self.refusal = ""
@@ -189,6 +191,11 @@ class PeerLinks:
         """
         link = self._links.get(node)
         return link is not None and link.is_refused and not self._has_incoming_link(node)
+
+    @property
+    def is_taken_for_copy(self) -> bool:
+        """Whether a peer rejects this node because another process runs with its data."""
+        return any(link.is_taken_for_copy for link in self._links.values())
 
     def refusal(self, node: NodeId) -> str:
         """Return the reason why either side rejected the handshake, or "" if neither did."""
@@ -403,12 +410,13 @@ class PeerLinks:
     # --- status and logging ----------------------------------------------------------------
 
     def _note_open(self, link: _Link) -> None:
-        link.is_refused = False
+        link.is_refused = link.is_taken_for_copy = False
         link.refusal = link.failure = ""
         log.info("link to node %d at %s is open", link.node, link.address)
 
     def _note_failure(self, link: _Link, error: SsGovernError) -> None:
         link.is_refused = isinstance(error, DialRefusedError)
+        link.is_taken_for_copy = "copy" in error.fields
         refusal = error.message if error.retry is Retry.NEVER else ""
         if refusal and refusal != link.refusal:
             log.error("no link to node %d at %s: %s", link.node, link.address, refusal)

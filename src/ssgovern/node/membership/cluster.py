@@ -42,6 +42,7 @@ from ssgovern.node.membership.hand_over import ShutdownHandOver
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.membership.member_driver import MemberDriver
 from ssgovern.node.membership.metadata import MetadataChange
+from ssgovern.node.membership.moved_peers import MovedPeers
 from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
@@ -131,6 +132,8 @@ class ClusterMembership:
             has_link_from=lambda node: self.acceptor.has_link_from(node),
             tls=tls,
         )
+        self._moved = MovedPeers(self._me, self.links, [str(seed) for seed in config.seeds])
+        self._seeks_moved = False
         self.acceptor = PeerAcceptor(self._me, self._runtime, self)
         self.member = self._member_driver()
         access.is_behind = lambda: not self.member.is_caught_up
@@ -321,7 +324,12 @@ class ClusterMembership:
         nodes, retired = self.metadata.state.sorted_nodes(), self.metadata.state.retired
         known = {n.id: n.address for n in nodes}
         addresses = {**self._callers, **named, **dict(mine.peers), **known}
-        self.links.set_peers({n: at for n, at in addresses.items() if n not in retired})
+        recorded = {n: at for n, at in addresses.items() if n not in retired}
+        self.links.set_peers(self._moved.corrected(recorded))
+        if self.candidate is not None and not self._seeks_moved and self._moved.has_leads:
+            self._seeks_moved = True
+            seeking = self._moved.run(lambda: self.member.controller_heard, self._dial)
+            self._tasks.append(self._group.create_task(seeking, name="moved-peers"))
         if mine.candidate and self.member.session:
             peers = identities.known_candidates(nodes, mine.node_id, named)
             if mine._replace(**peers) != mine:
@@ -407,7 +415,8 @@ class ClusterMembership:
             raise PeerRefusedError(
                 f"node {hello.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
-                "empty data directory"
+                "empty data directory",
+                copy=1,
             )
         if address and hello.node_id not in self.metadata.state.nodes:
             # The node that has connected is not in the local metadata, so dial it back at the
@@ -417,6 +426,9 @@ class ClusterMembership:
             self._callers[hello.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:
                 del self._callers[next(iter(self._callers))]
+            self._dial()
+        elif address:
+            self._moved.on_hello(hello.node_id, address)
             self._dial()
 
     # --- state and requests ----------------------------------------------------------------
