@@ -33,6 +33,8 @@ _HEAD = """\
 def rendered(helm: str | Path) -> str:
     """Return the plain manifest."""
     command = [str(helm), "template", "ss-govern", str(CHART), "--set", _VALUES]
+    # The manifest must suit old clusters too.
+    command += ["--kube-version", "1.27.0"]
     text = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     # Versions of Helm differ in the empty lines between documents.
     documents = re.split(r"^---\n# Source: .*\n", text, flags=re.MULTILINE)

@@ -279,6 +279,8 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /healthz/ready, port: http, scheme: HTTP}
+            # Before Kubernetes 1.34, `minReadySeconds` does not delay parallel pods. This does.
+            initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 5
           volumeMounts:

@@ -145,6 +145,10 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /healthz/ready, port: http, scheme: {{ $scheme }}}
+            {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+            # Before Kubernetes 1.34, `minReadySeconds` does not delay parallel pods. This does.
+            initialDelaySeconds: 35
+            {{- end }}
             periodSeconds: 5
             timeoutSeconds: 5
           volumeMounts:
