@@ -112,6 +112,8 @@ class Exporter:
                 for kind, wanted in self._objects(service, port, usable):
                     kept.add((kind, name_of(wanted)))
                     present = found[kind].get(name_of(wanted))
+                    if kind is SERVICES:
+                        wanted["spec"] |= _families(service, usable, present, plan)
                     if present is None or self.owns(present):
                         plan.changes[name] += _changes(kind, wanted, present)
         kept |= {(SERVICES, name) for name, it in holders.items() if self.port_of(it) is not None}
@@ -188,6 +190,36 @@ def _family(host: str) -> str:
     if is_local or is_mapped or address.is_unspecified or address.is_multicast:
         return ""
     return f"IPv{address.version}"
+
+
+def _families(
+    service: str, instances: Sequence[Instance], present: KubeObject | None, plan: ExportPlan
+) -> KubeObject:
+    """Return the fields that give a Service an address in each family of its instances.
+
+    A Service's address leads only to endpoints of its own family. An existing Service can gain the
+    second family, but cannot change its first.
+    """
+    needed = {_family(each.host) for each in instances}
+    both = {"ipFamilyPolicy": "PreferDualStack"}
+    if present is None:
+        return {"ipFamilies": list(needed)} if len(needed) == 1 else both if needed else {}
+    spec = present.get("spec", {})
+    has = set(spec.get("ipFamilies", needed))
+    if needed - has and spec.get("ipFamilyPolicy", "SingleStack") == "SingleStack":
+        return both
+    if needed - has:
+        plan.problems[service] = (
+            f"{service} is exported without its {min(needed - has)} instances: this Kubernetes"
+            " cluster has no such addresses for Services"
+        )
+    elif needed and has - needed:
+        plan.problems[service] = (
+            f"{service} has no {min(has - needed)} instance, so its Service refuses such"
+            f" connections: if that stays so, delete the Service {kubernetes_name(service)}, and"
+            " it is made again"
+        )
+    return {}
 
 
 def _endpoint(instance: Instance) -> KubeObject:

@@ -134,6 +134,26 @@ def found() -> Found:
     return {SERVICES: {}, SLICES: {}}
 
 
+def test_a_service_has_the_families_of_its_instances(found: Found) -> None:
+    """An address of the other family would lead to no endpoint."""
+    export(found, ("six", "fd00::1"), ("both", "fd00::1"), ("both", "10.0.0.1"))
+    assert found[SERVICES]["six"]["spec"]["ipFamilies"] == ["IPv6"]
+    assert found[SERVICES]["both"]["spec"]["ipFamilyPolicy"] == "PreferDualStack"
+
+
+def test_an_ipv4_service_gains_ipv6_or_says_why_not(found: Found) -> None:
+    """The first family cannot change; what the API server makes of the second is reported."""
+    export(found, ("a", "10.0.0.1"))
+    export(found, ("a", "fd00::1"))
+    spec = found[SERVICES]["a"]["spec"]
+    assert spec["ipFamilyPolicy"] == "PreferDualStack"
+    spec["ipFamilies"] = ["IPv4"]
+    assert "without its IPv6 instances" in export(found, ("a", "fd00::1")).problems["a"]
+    spec["ipFamilies"] = ["IPv4", "IPv6"]
+    assert "delete the Service a" in export(found, ("a", "fd00::1")).problems["a"]
+    assert not export(found, ("a", "fd00::1"), ("a", "10.0.0.1")).problems
+
+
 def test_a_name_stays_with_its_first_service(found: Found) -> None:
     """A second service with the same exported name gets none of the first one's traffic."""
     export(found, ("a_b", "192.0.2.1"))
