@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 import time
 from typing import Any
 
+import httpx
 import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey, OctKey
 
 from ssgovern.api.http.sign_on import people
-from ssgovern.api.http.sign_on.provider import Provider
+from ssgovern.api.http.sign_on.provider import FlowSecrets, Provider
 from ssgovern.controller import access
-from ssgovern.errors import UnauthenticatedError
+from ssgovern.errors import UnauthenticatedError, UnavailableError
 from ssgovern.node.config import values
 
 ISSUER = "https://id.example"
@@ -49,6 +51,56 @@ def test_an_id_token_for_another_purpose_is_rejected(fault: dict[str, Any]) -> N
     assert verified()["sub"] == "1"
     with pytest.raises(UnauthenticatedError, match="not valid"):
         verified(**fault)
+
+
+def sign_on(monkeypatch: pytest.MonkeyPatch, client_auth: str) -> None:
+    """Redeem a code at a provider that lists both methods, takes only one, and uses HS256."""
+    about = {
+        "issuer": ISSUER,
+        "token_endpoint": f"{ISSUER}/token",
+        "token_endpoint_auth_methods_supported": ["client_secret_basic", "client_secret_post"],
+    }
+
+    def answer(request: httpx.Request) -> httpx.Response:
+        if request.method == "GET":
+            return httpx.Response(200, json=about)
+        if "authorization" in request.headers or b"client_secret=hush" not in request.content:
+            return httpx.Response(401, json={"error": "invalid_client"})
+        signed = jwt.encode({"alg": "HS256"}, {}, OctKey.import_key("s" * 32))
+        return httpx.Response(200, json={"id_token": signed})
+
+    client = httpx.AsyncClient(transport=httpx.MockTransport(answer))
+    monkeypatch.setattr(httpx, "AsyncClient", lambda **_: client)
+    trust = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    provider = Provider(ISSUER, "us", "hush", "openid", "", trust, client_auth)
+    asyncio.run(provider.claims("code", FlowSecrets("s", "n", "v"), lambda _: True))
+
+
+def test_a_rejected_secret_names_the_other_method(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A provider's list of methods does not say which one this client is registered with."""
+    with pytest.raises(UnavailableError, match='client_auth = "client_secret_post"'):
+        sign_on(monkeypatch, "auto")
+
+
+def test_a_posted_secret_is_accepted_and_hs256_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error says what to change at the provider."""
+    with pytest.raises(UnauthenticatedError, match=r"HS256.*RS256"):
+        sign_on(monkeypatch, "client_secret_post")
+
+
+@pytest.mark.parametrize(
+    ("issuer", "roles", "warns"),
+    [
+        ("https://accounts.google.com", "admin=a; reader=*", True),
+        ("https://login.microsoftonline.com/common/v2.0", "reader=*", True),
+        ("https://accounts.google.com", "reader=example.com", False),
+        ("https://login.microsoftonline.com/0b1c/v2.0", "reader=*", False),
+        ("https://gitlab.com.example", "reader=*", False),
+    ],
+)
+def test_a_role_for_everyone_at_a_public_provider(issuer: str, roles: str, warns: bool) -> None:
+    """Only `*` at a provider that is open to the public causes a warning."""
+    assert ("reader=*" in people.open_to_everyone(issuer, values.roles_by_group(roles))) is warns
 
 
 def test_a_token_may_hold_thousands_of_groups() -> None:

@@ -103,6 +103,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "sso.issuer": "https://id.example",
         "sso.client_id": "govern",
         "sso.client_secret_file": str(tmp_path / "secret"),
+        "sso.client_auth": "client_secret_post",
         "sso.roles": "admin=cn=a,ou=b",
         "tls.cert": "c",
         "tls.key": "k",

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import logging
+
 from ssgovern.api.http.port.auth import SIGN_ON_PATH, Gate
 from ssgovern.api.http.sign_on.flow import CALLBACK_PATH, SignOn
+from ssgovern.api.http.sign_on.people import open_to_everyone
 from ssgovern.api.http.sign_on.provider import Provider
 from ssgovern.controller.access import User
 from ssgovern.errors import ConfigError, InvalidArgumentError
@@ -13,6 +16,8 @@ from ssgovern.node.config.values import roles_by_group
 from ssgovern.runtime import Runtime
 from ssgovern.transport.tls_context import dialling_context
 from ssgovern.wire.pb import access_pb2, native_pb2
+
+log = logging.getLogger("ssgovern.node")
 
 
 def offer_sign_on(
@@ -40,9 +45,17 @@ def offer_sign_on(
 
     scopes = " ".join(dict.fromkeys(["openid", *sso.scopes.replace(",", " ").split()]))
     provider = Provider(
-        sso.issuer, sso.client_id, sso.client_secret, scopes, console + CALLBACK_PATH, trust
+        sso.issuer,
+        sso.client_id,
+        sso.client_secret,
+        scopes,
+        console + CALLBACK_PATH,
+        trust,
+        sso.client_auth,
     )
     roles = roles_by_group(sso.roles)
+    if warning := open_to_everyone(sso.issuer, roles):
+        log.warning(warning)
     flow = SignOn(
         gate, provider, runtime, sso.name_claim, sso.groups_claim, roles, store, issue_token
     )

@@ -326,6 +326,10 @@ class SsoConfig(Section):
         Allowed("the path of a file"),
         Field(description="file that holds the client secret, and nothing else"),
     ] = ""
+    client_auth: Annotated[
+        Literal["auto", "client_secret_basic", "client_secret_post"],
+        Field(description="how the secret is sent; auto: Basic if the provider lists it"),
+    ] = "auto"
     roles: Annotated[
         str,
         AfterValidator(values.sso_roles),

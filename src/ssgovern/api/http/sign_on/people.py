@@ -8,6 +8,7 @@ password or with another subject, whatever name the provider reports.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Mapping, Sequence
 
 from ssgovern import limits
@@ -16,6 +17,26 @@ from ssgovern.errors import PermissionDeniedError
 
 Claims = Mapping[str, object]
 _GROUPS_SHOWN = 20
+_PUBLIC_ISSUERS = re.compile(
+    r"https://((accounts\.google|appleid\.apple|(www\.)?facebook|gitlab|jihulab|login\.live|slack"
+    r"|login\.salesforce|www\.linkedin)\.com|codeberg\.org"
+    # The last tenant holds Microsoft's personal accounts.
+    r"|login\.microsoftonline\.com/(common|organizations|consumers|9188040d-[-0-9a-f]+))(/.*)?",
+    re.IGNORECASE,
+)
+"""Well-known providers at which anyone can open an account."""
+
+
+def open_to_everyone(issuer: str, roles: Sequence[tuple[str, str]]) -> str:
+    """Return a warning if `sso.roles` gives a role to every account of a public provider."""
+    given = [role for role, group in roles if group == ANY]
+    if not (given and _PUBLIC_ISSUERS.fullmatch(issuer)):
+        return ""
+    return (
+        f"sso.roles has {given[0]}=*, and anyone can open an account at {issuer}: unless the"
+        " provider limits this client to your organization, everyone gets that role. Name a group"
+        " instead"
+    )
 
 
 def groups_in(claims: Claims, claim: str) -> list[str] | None:

@@ -7,6 +7,7 @@ Invariant: no error or log line contains a secret, a code or a token.
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -33,6 +34,10 @@ _ALGORITHMS = [
     *("EdDSA", "Ed25519"),
 ]
 _CLOCKS_APART_S = 120
+_CHECK_CLIENT = (
+    ": check sso.client_id and sso.client_secret, and whether the provider expects"
+    ' sso.client_auth = "client_secret_post"'
+)
 
 
 class FlowSecrets(NamedTuple):
@@ -53,6 +58,7 @@ class Provider:
     scopes: str
     callback: str
     trust: ssl.SSLContext
+    client_auth: str = "auto"
     _in_progress: int = 0
 
     async def address(self, secrets: FlowSecrets) -> str:
@@ -76,6 +82,7 @@ class Provider:
         """Redeem a code. Ask for the user's details only if the ID token is not complete."""
         async with self._asking() as (client, about):
             tokens = await self._redeem(client, about, code, secrets.verifier)
+            _refuse_shared_secret(tokens["id_token"])
             keys = await _json(client, "GET", about["jwks_uri"])
             claims = self._verified(tokens, keys, about["issuer"], secrets.nonce)
             if is_complete(claims) or "userinfo_endpoint" not in about:
@@ -92,6 +99,8 @@ class Provider:
         form = {"grant_type": "authorization_code", "code": code, "code_verifier": verifier}
         form["redirect_uri"] = self.callback
         methods = about.get("token_endpoint_auth_methods_supported") or ["client_secret_basic"]
+        if self.client_auth != "auto":
+            methods = [self.client_auth]
         if self.client_secret and "client_secret_basic" in methods:
             basic = quote(self.client_id, safe=""), quote(self.client_secret, safe="")
             return await _json(client, "POST", about["token_endpoint"], data=form, auth=basic)
@@ -145,6 +154,18 @@ class Provider:
             self._in_progress -= 1
 
 
+def _refuse_shared_secret(id_token: str) -> None:
+    """Name the setting to change if a token is signed with the client's secret."""
+    # A malformed token is left to the verification, which says what is wrong with it.
+    with suppress(ValueError, AttributeError):
+        header = json.loads(base64.urlsafe_b64decode(id_token.partition(".")[0] + "=="))
+        if (algorithm := header.get("alg")) in ("HS256", "HS384", "HS512"):
+            raise UnauthenticatedError(
+                f"the provider signs ID tokens with {algorithm}, which is refused: set this"
+                " client's signing algorithm to RS256 at the provider"
+            )
+
+
 def _usable(keys: Any) -> KeySet:
     """Skip the keys of unknown kinds, which a provider may publish for its other clients."""
     usable = []
@@ -168,5 +189,5 @@ async def _json(client: httpx.AsyncClient, method: str, url: str, **more: Any) -
     code = json.loads(body).get("error", "") if body.startswith(b"{") else ""
     if code == "invalid_grant":
         raise UnauthenticatedError("the provider rejected a used or expired code: sign on again")
-    advice = ": check sso.client_id and sso.client_secret" if code == "invalid_client" else ""
+    advice = _CHECK_CLIENT if code in ("invalid_client", "unauthorized_client") else ""
     raise UnavailableError(f"{url} answered {response.status_code} {code!s:.64}".strip() + advice)
