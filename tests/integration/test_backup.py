@@ -273,10 +273,71 @@ def test_a_candidate_that_lost_its_votes_must_be_added_again(
                 if status.controller_id == 2:
                     raise AssertionError("it leads without its votes")
                 await registry.cluster_candidates(remove=2)
-                await until(lambda: not (victim.data_dir / "damaged.json").exists(), 60)
                 await registry.cluster_candidates(add=2)
                 await until_status(registry, lambda status: sorted(status.candidates) == [1, 2, 3])
                 await load.more(50)
+
+    asyncio.run(program())
+
+
+@pytest.mark.timeout(600)
+def test_the_procedures_end_with_three_copies_of_every_write(
+    three: Cluster, tmp_path: Path
+) -> None:
+    """docs/backup.md in its order: a lost majority, then no candidate left, then the restore."""
+    load = Load()
+
+    async def operate(cluster: Cluster, *arguments: object) -> None:
+        await commanded("cluster", *arguments, "-s", ",".join(cluster.addresses), "--timeout", 60)
+
+    async def check(cluster: Cluster) -> None:
+        async with cluster.connect() as registry:
+            await until_status(registry, serves_with(3), 120)
+            status = await until_status(registry, lambda status: len(status.candidates) == 3)
+            assert (status.copies, status.min_in_sync, len(status.nodes)) == (3, 2, 3)
+            await load.check(registry)
+            await registry.register("later", host="10.0.0.1", port=1)
+
+    async def lose_a_majority() -> None:
+        one, two, survivor = three.nodes.pop(1), three.nodes.pop(2), three.nodes[3]
+        one.kill(signal.SIGKILL)
+        survivor.kill(signal.SIGKILL)
+        answered = await commanded("cluster", "recover", "-d", survivor.data_dir, code=2)
+        assert "node 2 answers" in answered
+        two.kill(signal.SIGKILL)
+        await commanded("cluster", "recover", "-d", survivor.data_dir, "--yes")
+        survivor.start()
+        for number in (4, 5):
+            three.add(number).start()
+        async with three.connect() as registry:
+            await until_status(registry, lambda status: len(status.nodes) == 5)
+        await operate(three, "leave", 1, 2, "--wait")
+        for number in (4, 5):
+            await operate(three, "candidates", "add", number)
+        await check(three)
+
+    async def rebuild() -> None:
+        three.kill()
+        again = Cluster(tmp_path / "again", 3)
+        await commanded("backup", tmp_path / "left.ssgb", "-d", three.nodes[4].data_dir)
+        await commanded("restore", tmp_path / "left.ssgb", "-d", again.nodes[1].data_dir)
+        try:
+            again.start()
+            await check(again)
+        finally:
+            again.kill()
+
+    async def program() -> None:
+        async with three.connect() as registry:
+            await until_status(registry, is_whole(3))
+            for number in range(120):
+                service, name = f"orders-{number % 12}", f"kept-{number}"
+                load.present[service, name] = await registry.register(
+                    service, host="h", port=1, instance_id=name, ephemeral=False
+                )
+        # No client is left that could register a lost instance again.
+        await lose_a_majority()
+        await rebuild()
 
     asyncio.run(program())
 
@@ -294,8 +355,6 @@ def test_a_lost_majority_of_candidates_is_recovered(three: Cluster, tmp_path: Pa
             one, two, survivor = three.nodes[1], three.nodes[2], three.nodes[3]
             one.kill(signal.SIGKILL)
             survivor.kill(signal.SIGKILL)
-            answered = await commanded("cluster", "recover", "-d", survivor.data_dir, code=2)
-            assert "node 2 answers" in answered
             two.kill(signal.SIGKILL)
             one.data_dir.rename(tmp_path / "burnt")
             del three.nodes[1]

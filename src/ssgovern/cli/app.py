@@ -225,6 +225,9 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
     if "rollout" in error.fields or "command" in error.fields:
         # These messages name their own next step.
         next_step = ""
+    if error.code is ErrorCode.DISK_FULL and "path" in error.fields:
+        # The full disk is this machine's, and the message names it.
+        next_step = ""
     if error.code is ErrorCode.UNAVAILABLE and error.retry is Retry.NEVER:
         # Suggest no next step: a node answered, and its message names the real cause.
         next_step = ""

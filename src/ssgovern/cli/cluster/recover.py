@@ -31,9 +31,10 @@ _RECOVER_HELP = """\b
 Use only when a majority of the candidates is permanently lost. On ONE surviving candidate:
   1. stop it, and make sure that no other candidate runs or restarts with its old data
   2. ss-govern cluster recover --data-dir DIR
-  3. start it; the other nodes find it automatically and register again
-  4. on other survivors: ss-govern cluster rejoin --data-dir DIR, then start them
-  5. ss-govern cluster candidates add NODE, until there are 3 again
+  3. on other surviving candidates: ss-govern cluster rejoin --data-dir DIR
+  4. start the survivors, and add a new node for each lost one (`ss-govern cluster join`)
+  5. ss-govern cluster leave LOST... --wait
+  6. ss-govern cluster candidates add NODE, until there are 3 again
 The latest metadata changes may be lost, and with them, in rare cases, acknowledged writes.
 """
 
@@ -155,7 +156,8 @@ def _result_lines(done: Recovery, known: CandidateState) -> list[str]:
     others = ", ".join(str(c.node) for c in known.voters if c.node not in done.voters)
     if others:
         lines.append(
-            f"Nodes {others}: run `cluster rejoin` on survivors, and `cluster leave` for the rest."
+            f"Nodes {others}: run `cluster rejoin` on survivors. Replace the rest with "
+            "`cluster join`, and then remove them with `cluster leave`."
         )
     return lines
 

@@ -160,10 +160,20 @@ async def _write(
         else:
             async with connected(target) as registry:
                 manifest = await back_up(registry, writer, runtime.wall_ms(), line.show)
-    except (SsGovernError, asyncio.CancelledError):
+    except (SsGovernError, asyncio.CancelledError) as error:
         await writer.abort()
+        if isinstance(error, DiskFullError):
+            raise _no_space(file.parent, "no backup was written") from error
         raise
     return manifest, writer.size_bytes
+
+
+def _no_space(directory: Path, outcome: str) -> DiskFullError:
+    path = str(directory.absolute())
+    return DiskFullError(
+        f"the disk of {path} is full, and {outcome}: free space there, or choose another disk",
+        path=path,
+    )
 
 
 def _with_processes(data_dirs: tuple[Path, ...]) -> list[Path]:
@@ -346,6 +356,8 @@ def restore(
                     lambda done, total: line.show(f"{done} of {total} shards"),
                 )
             )
+        except DiskFullError as error:
+            raise _no_space(data_dir, "the restore must be run again") from error
         finally:
             line.end()
     if as_json:
