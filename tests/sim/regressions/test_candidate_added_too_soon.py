@@ -1,4 +1,4 @@
-"""A repaired candidate that was added again while it cleared its marker never began to vote."""
+"""A repaired candidate that was added again too soon after its removal never began to vote."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from ssgovern.sim.world.world import World
 
 
 @pytest.mark.slow
-def test_a_candidate_is_added_while_it_clears_its_marker(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("pause_s", [1, 0], ids=["clearing its marker", "unaware of its removal"])
+def test_a_candidate_is_added_again(monkeypatch: pytest.MonkeyPatch, pause_s: int) -> None:
+    """The first `add` succeeds."""
     clear_votes, has_lost_votes, done = DataLoss.clear_votes, [], []
 
     async def slowly(self: DataLoss) -> None:
@@ -36,8 +38,13 @@ def test_a_candidate_is_added_while_it_clears_its_marker(monkeypatch: pytest.Mon
         async with ssgovern.connect(ADDRESSES, runtime=runtime, timeout=60) as registry:
             await until_status(registry, is_whole(3))
             if has_lost_votes:
+                if not pause_s:
+                    # It misses the pushes, and later fetches all changes at once.
+                    for other in ("n1", "n3"):
+                        world.network.cut(other, "n2", both=False)
+                    asyncio.get_running_loop().call_later(0.5, world.network.heal)
                 await registry.cluster_candidates(remove=2)
-                await asyncio.sleep(1)
+                await asyncio.sleep(pause_s)
                 await registry.cluster_candidates(add=2)
                 await until_status(registry, lambda status: len(status.candidates) == 3)
         done.append(True)

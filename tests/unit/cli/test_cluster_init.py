@@ -1,0 +1,150 @@
+"""The folders that `cluster init` writes."""
+
+from __future__ import annotations
+
+import shutil
+import stat
+import subprocess
+from contextlib import chdir
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from ssgovern.cli.app import app
+from ssgovern.errors import ConfigError
+from ssgovern.node.access.store import founding_access
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.load import load_config
+from ssgovern.node.tls.certificates import read_certificates
+from ssgovern.service.access import Access
+
+THREE = "10.0.0.1 b.example [fd00::3]:7500"
+ALL_PORTS = "--ports nacos,eureka,consul=18500,zookeeper,dns,seata --seata-networks 10.1.0.0/16"
+
+
+def init(out: Path, arguments: str, code: int = 0) -> str:
+    done = CliRunner().invoke(app, ["cluster", "init", "--out", str(out), *arguments.split()])
+    assert done.exit_code == code, done.output
+    return done.output
+
+
+def config_in(folder: Path) -> ServerConfig:
+    with chdir(folder):
+        return load_config(Path("ss-govern.toml"), {}, {})
+
+
+def contents(out: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in out.rglob("*") if path.is_file()}
+
+
+@pytest.fixture(scope="module")
+def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    out = tmp_path_factory.mktemp("init")
+    said = init(out, f"{THREE} 10.0.0.4 --collector --gateway --names lb.example {ALL_PORTS}")
+    assert "ssg_" not in said
+    return out
+
+
+def test_the_nodes_form_one_secure_cluster(written: Path) -> None:
+    """They share secrets and the first token; three vote, and each has its own certificate."""
+    nodes = [config_in(written / f"node-{n}") for n in (1, 2, 3, 4)]
+    assert [node.is_candidate for node in nodes] == [True, True, True, False]
+    assert [node.section("telemetry").start for node in nodes] == ["always", *["never"] * 3]
+    assert len({(node.cluster_secrets, node.section("config").keys) for node in nodes}) == 1
+    token = (written / "operator/admin.token").read_text().strip()
+    for node, host in zip(nodes, ("10.0.0.1", "b.example", "fd00::3", "10.0.0.4"), strict=True):
+        assert Access(lambda: 0, admin_tokens=node.admin_tokens).authenticate(token)
+        assert node.section("consul").port == 18500
+        (own,) = read_certificates(str(written / node.node.name / node.tls.cert))
+        assert {host, "lb.example"} <= set(own.names)
+
+
+def test_secrets_are_only_where_they_are_needed(written: Path) -> None:
+    """No other user can read a file, and a gateway's token is no admin's."""
+    files = contents(written)
+    for name, folders in {
+        "ca.key": {"operator"},
+        "admin.token": {"operator"},
+        "admin.password": {"operator"},
+        "gateway.token": {"operator", "gateway"},
+        "cluster.secret": {"operator", "node-1", "node-2", "node-3", "node-4"},
+    }.items():
+        secret = files[written / "operator" / name].strip()
+        assert {path.parent.name for path, text in files.items() if secret in text} == folders
+    for folder in written.iterdir():
+        assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+    access = Access(lambda: 0)
+    access.replace(founding_access(str(written / "node-1/founding.access")))
+    gateway = access.authenticate(files[written / "gateway/gateway.token"].decode().strip())
+    assert gateway is not None
+    assert (gateway.everywhere, set(gateway.somewhere)) == ((), {"read", "config-read", "register"})
+
+
+def test_adding_a_node_changes_no_file_but_the_list(written: Path, tmp_path: Path) -> None:
+    """Ids are not reused after a folder is deleted, and a retired first token does not return."""
+    out = shutil.copytree(written, tmp_path / "copy")
+    shutil.rmtree(out / "node-4")
+    before = contents(out)
+    assert "nothing was written" in init(out, THREE, code=2)
+    assert contents(out) == before
+    init(out, "10.0.0.5 --add")
+    after = contents(out)
+    assert [path.name for path in before if before[path] != after[path]] == ["nodes"]
+    first, added = config_in(out / "node-1"), config_in(out / "node-5")
+    assert (added.is_candidate, len(added.seeds)) == (False, 4)
+    assert (added.cluster_secrets, added.access.admin_token_hash, added.section("nacos")) == (
+        first.cluster_secrets,
+        first.access.admin_token_hash,
+        first.section("nacos"),
+    )
+    (out / "operator/admin.token").write_text("ssg_another_one\n")
+    init(out, "10.0.0.6 --add --id 9")
+    assert not config_in(out / "node-9").admin_tokens
+
+
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [
+        ("", "name the nodes' addresses"),
+        ("a a", "is taken"),
+        ("a:7420 a:7421", "is taken"),
+        ("0.0.0.0", "nobody can dial"),
+        ("http://a", "it is a URL"),
+        ("a b_c!", "b_c!"),
+        ("localhost b", "loopback"),
+        ("a b --zones x", "one zone for each"),
+        ("a --ports etcd", "nacos, eureka"),
+        ("a --ports nacos=7421", "7421 twice"),
+        ("a --ports seata", "--seata-networks"),
+        ("a --add", "--add needs the --out"),
+    ],
+)
+def test_a_mistake_writes_nothing(tmp_path: Path, arguments: str, said: str) -> None:
+    """The error says what is wrong."""
+    assert said in init(tmp_path, arguments, code=2)
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_damaged_founding_file_is_refused(tmp_path: Path) -> None:
+    """A cluster must not be founded without the credentials that the operator holds."""
+    (tmp_path / "file").write_text("x")
+    for name in ("file", "missing"):
+        with pytest.raises(ConfigError, match="founding_file"):
+            founding_access(str(tmp_path / name))
+
+
+def test_the_unit_is_the_documented_one(written: Path) -> None:
+    """deploy/ has a copy for installations by hand."""
+    documented = Path(__file__).parents[3] / "deploy/systemd/ss-govern.service"
+    assert (written / "node-1/ss-govern.service").read_bytes() == documented.read_bytes()
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
+def test_systemd_accepts_the_unit_of_the_gateway(written: Path, tmp_path: Path) -> None:
+    """`systemd-analyze verify` reports no problem in it."""
+    unit = tmp_path / "ss-govern-gateway.service"
+    text = (written / "gateway" / unit.name).read_text()
+    unit.write_text(text.replace("/opt/ss-govern/bin/ss-govern", "/bin/true"))
+    done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
+    assert unit.name not in done.stderr
