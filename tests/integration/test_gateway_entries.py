@@ -205,6 +205,7 @@ def test_queries_added_headers_and_other_origins(gateway: Gateway) -> None:
 - {{match: {{path: /bare}}, redirect: {{to: /new, keep-query: false}}}}
 - {{match: {{path: /tls}}, redirect: {{scheme: https}}}}
 - {{match: {{path: /port}}, redirect: {{port: 81, to: /new}}}}
+- {{match: {{path: /same}}, redirect: {{scheme: http, port: 81}}}}
 """
     gateway.load(text)
     rules = rules_for("gateway", documents_of(text), 0)
@@ -226,6 +227,8 @@ def test_queries_added_headers_and_other_origins(gateway: Gateway) -> None:
         ("/port", "http://shop:81/new"),
     ):
         assert gateway.call(path, {"host": "shop:8080"}).headers["location"] == location
+    assert gateway.call("/port", {"host": "shop:81"}).status == 302
+    assert gateway.call("/same", {"host": "shop:81"}).status == 508
     assert explained("/q/a").endswith("https://a.test/find?q=a#top")
     assert explained("/tls").endswith("https://shop/tls")
 
@@ -433,3 +436,13 @@ def test_certificates_are_chosen_by_name_and_renew_in_place(gateway: Gateway) ->
         gateway.load(text)
         with closing(opened("a.test")) as new:
             assert served(new) == ssl.PEM_cert_to_DER_cert(renewed.cert.decode()) != served(old)
+
+
+def test_the_server_header_can_be_edited(gateway: Gateway) -> None:
+    """Audits ask for that, and Envoy once wrote its own after all edits."""
+    gateway.load(f"""{HEAD}
+- {{match: {{path: /none}}, forward: orders, headers: {{response: {{remove: [Server]}}}}}}
+- {{match: {{path: /own}}, forward: orders, headers: {{response: {{set: {{server: shop}}}}}}}}
+- {{forward: orders}}""")
+    found = [gateway.call(each).headers.get_all("server") for each in ("/none", "/own", "/")]
+    assert found == [None, ["shop"], ["envoy"]]

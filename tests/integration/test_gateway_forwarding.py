@@ -19,6 +19,22 @@ from ssgovern.model import Instance
 EVEN = "[{to: old, weight: 1}, {to: new, weight: 1}]"
 
 
+class Browser:
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self.cookies = {"theme": "dark"}
+
+    def visit(self, path: str) -> int:
+        """Return the port of the instance that answers."""
+        sent = "; ".join(map("=".join, self.cookies.items()))
+        reply = self._gateway.call(path, {"cookie": sent})
+        for each in reply.headers.get_all("set-cookie", []):
+            assert each.endswith("Path=/; HttpOnly")
+            name, _, value = each.partition(";")[0].partition("=")
+            self.cookies[name] = value
+        return reply.seen["instance"]
+
+
 @pytest.fixture(scope="module")
 def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
     with running_gateway(tmp_path_factory.mktemp("gateway")) as running:
@@ -81,33 +97,41 @@ def test_a_side_that_is_not_known_closes_only_its_share(gateway: Gateway) -> Non
 @pytest.mark.parametrize(("to", "count"), [("old", 2), (EVEN, 4)])
 def test_a_cookie_keeps_a_client_at_its_instance(gateway: Gateway, to: str, count: int) -> None:
     """It moves when the instance leaves, and the cookie leads to no other service's instance."""
-
-    def visit(cookie: str = "") -> tuple[int, str]:
-        reply = gateway.call("/a/b", {"cookie": f"theme=dark; {cookie}"})
-        given = reply.headers.get("set-cookie", "")
-        assert not given or given.endswith("Path=/; HttpOnly")
-        return reply.seen["instance"], given.partition(";")[0]
-
     entry = f"{HEAD}- {{forward: {to}, strip: /a, rewrite-back: true, sticky: true}}"
     gateway.load(entry)
-    cookies = dict(visit() for _ in range(100))
-    assert len(cookies) == count
-    for port, cookie in cookies.items():
-        assert {visit(cookie) for _ in range(10)} == {(port, "")}
+    browsers = {each.visit("/a/b"): each for each in (Browser(gateway) for _ in range(100))}
+    assert len(browsers) == count
+    for port, browser in browsers.items():
+        assert {browser.visit("/a/b") for _ in range(10)} == {port}
     gone, left = gateway.instances["old"]
     gateway.instances["old"] = [left]
     gateway.instances["new"].append(gone)
     gateway.load(entry)
-    assert visit(cookies[gone.port]) == (left.port, cookies[left.port])
+    assert browsers[gone.port].visit("/a/b") == left.port
+    assert browsers[gone.port].cookies == browsers[left.port].cookies
+
+
+def test_another_entry_of_one_side_does_not_move_a_client_there(gateway: Gateway) -> None:
+    """Pages at `old` once drew all users of the API away from `new`."""
+    pages = "{match: {path: /page}, forward: old, sticky: true}"
+    gateway.load(f"{HEAD}- {pages}\n- {{forward: {EVEN}, sticky: true}}")
+    found = set()
+    for browser in (Browser(gateway) for _ in range(60)):
+        page, api = browser.visit("/page"), browser.visit("/api")
+        assert (browser.visit("/page"), browser.visit("/api")) == (page, api)
+        found.add(api)
+    assert len(found) == 4
 
 
 def test_a_side_without_weight_loses_its_clients(gateway: Gateway, ports: list[int]) -> None:
     """Otherwise a bad release could not be taken back."""
     entry = HEAD + "- {forward: [{to: old, weight: %d}, {to: new, weight: %d}], sticky: true}"
     gateway.load(entry % (0, 1))
-    cookie = gateway.call("/").headers["set-cookie"].partition(";")[0]
+    (browser := Browser(gateway)).visit("/")
     gateway.load(entry % (1, 0))
-    assert gateway.call("/", {"cookie": cookie}).seen["instance"] in ports[:2]
+    port = browser.visit("/")
+    gateway.load(entry % (1, 1))
+    assert browser.visit("/") == port in ports[:2]
 
 
 @pytest.mark.parametrize("is_chunked", [False, True])

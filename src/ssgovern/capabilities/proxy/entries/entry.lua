@@ -274,8 +274,12 @@ function envoy_on_request(request)
     local path, query = rewritten(headers, entry)
     if not path then return refuse(request, "400", "The path is ambiguous.") end
     if entry.status then
-      local location = origin_of(headers, entry) .. path .. query .. (entry.fragment or "")
-      return request:respond({[":status"] = entry.status, location = location})
+      local location = origin_of(headers, entry) .. path .. query
+      local own = headers:get("x-forwarded-proto") .. "://" .. headers:get(":authority") .. headers:get(":path")
+      if (entry.scheme or entry.port) and location == own then
+        return refuse(request, "508", "This entry redirects to itself. To send plain HTTP to HTTPS, use https-only.")
+      end
+      return request:respond({[":status"] = entry.status, location = location .. (entry.fragment or "")})
     end
     headers:replace(":path", (entry.base or "") .. path .. query)
   end

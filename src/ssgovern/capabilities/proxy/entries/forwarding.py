@@ -51,7 +51,8 @@ def drawing(sides: Sequence[tuple[int, Resource]]) -> Resource:
 
 def affinity_settings(branch: EntryRule) -> Resource:
     """Return the settings of the filter that keeps a client at its instance."""
-    cookie = {"name": _cookie_of(branch), "path": "/"}
+    # Not named after the entry, so that all entries of a service lead a client to one instance.
+    cookie = {"name": f"ssg-{_name_of(branch)}", "path": "/"}
     state = extension("http.stateful_session.cookie.v3.CookieBasedSessionState", cookie=cookie)
     return extension(
         "filters.http.stateful_session.v3.StatefulSessionPerRoute",
@@ -61,12 +62,23 @@ def affinity_settings(branch: EntryRule) -> Resource:
     )
 
 
-def has_cookie_of(branch: EntryRule) -> Resource:
-    """Return the test of a route for the clients that a side has answered before."""
-    expression = f"(.*[; ])?{_cookie_of(branch)}=.*"
+def noting_side(entry: EntryRule, branch: EntryRule) -> EntryRule:
+    """Return the branch whose responses tell a client the side that it has drawn."""
+    edits = branch.response_headers
+    cookie = ("set-cookie", f"{_side_cookie(entry, branch)}; Path=/; HttpOnly")
+    return replace(branch, response_headers=replace(edits, add=(*edits.add, cookie)))
+
+
+def has_drawn(entry: EntryRule, branch: EntryRule) -> Resource:
+    """Return the test of a route for the clients that have drawn a side before."""
+    expression = f"(.*[; ])?{_side_cookie(entry, branch)}(;.*)?"
     return {"name": "cookie", "string_match": {"safe_regex": {"regex": expression}}}
 
 
-def _cookie_of(branch: EntryRule) -> str:
-    # Not named after the entry, so that all entries of a service lead a client to one instance.
-    return f"ssg-{digest(branch.target, branch.address.base if branch.address else '')}"
+def _side_cookie(entry: EntryRule, branch: EntryRule) -> str:
+    # The cookie of the instance cannot tell the side: other entries of its service set it too.
+    return f"ssg-side-{digest(sorted(map(_name_of, entry.branches)))}={_name_of(branch)}"
+
+
+def _name_of(branch: EntryRule) -> str:
+    return digest(branch.target, branch.address.base if branch.address else "")

@@ -20,7 +20,11 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.bounds import has_huge_expression
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE
-from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
+from ssgovern.capabilities.proxy.compiling.conditions import (
+    PATH_HEADER,
+    header_option,
+    route_matches,
+)
 from ssgovern.capabilities.proxy.compiling.model import (
     DISABLED,
     CompiledGuard,
@@ -111,6 +115,7 @@ def compile_gateway(
         "name": TABLE_NAME,
         "vhost_header": HOST_HEADER,
         "ignore_port_in_host_matching": True,
+        "response_headers_to_add": [header_option("server", "envoy")],
         "request_headers_to_remove": [
             *(HOST_HEADER, PATH_HEADER),
             *guard.table.get("request_headers_to_remove", ()),
@@ -300,10 +305,13 @@ def _ways(
             drawn.append((side.weight, {admitting.SCRIPT: DISABLED}))
             continue
         context = extension("filters.http.lua.v3.LuaPerRoute", filter_context=told)
-        drawn.append((side.weight, settings := settings | {admitting.SCRIPT: context}))
+        settings |= {admitting.SCRIPT: context}
         if entry.sticky:
             fields = {"route": forwarding.NOWHERE, "typed_per_filter_config": settings}
-            ways.append(_Way([forwarding.has_cookie_of(branch)], fields))
+            ways.append(_Way([forwarding.has_drawn(entry, branch)], fields))
+            noting = forwarding.noting_side(entry, branch)
+            settings = settings | admitting.filter_settings(noting, credentials)
+        drawn.append((side.weight, settings))
     return [*ways, _Way([], {"route": forwarding.drawing(drawn)})], problem
 
 

@@ -104,6 +104,8 @@ def _manager(options: GatewayOptions, filters: Sequence[Resource]) -> Resource:
         # Each host's first routes refuse these, unless an entry has `odd-paths`.
         path_with_escaped_slashes_action="KEEP_UNCHANGED",
         strip_trailing_host_dot=True,
+        # The route table sets it instead, before an entry's edits.
+        server_header_transformation="PASS_THROUGH",
         early_header_mutation_extensions=[_cleaning(options)],
         upgrade_configs=[{"upgrade_type": "websocket"}],
         request_headers_timeout="30s",
