@@ -201,6 +201,9 @@ def test_what_envoy_cannot_test_is_refused_or_closes_only_its_own_requests(
         (r"forward: a, match: {query: {a: '~.*\bb'}}", "encoded query"),
         ("forward: a, match: {headers: {X-Real-IP: 10.0.0.1}}", "discards a client's x-real-ip"),
         ("forward: a, match: {not: {headers: {x-request-id: '*'}}}", "discards"),
+        ("forward: a, headers: {request: {set: {x-ip: $remote_addr}}}", "have no variables"),
+        ("forward: 'localhost:8000'", "write http://localhost:8000"),
+        ("forward: a, match: {path: [/sy/*, /yes]}, strip: /y", "begins with /y/"),
     ],
 )
 def test_a_new_entry_that_would_mean_something_else_is_refused(fields: str, hint: str) -> None:

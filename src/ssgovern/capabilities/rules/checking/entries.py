@@ -8,14 +8,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from math import prod
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from ssgovern.capabilities.rules.language import raw_values, re2
 from ssgovern.capabilities.rules.language.entries import FORGEABLE, in_any_spelling
+from ssgovern.capabilities.rules.language.matching import WILDCARD
 from ssgovern.capabilities.rules.language.model import EntryRule, Match, Patterns, matches_of
 from ssgovern.capabilities.rules.language.values import RuleSyntaxError
 
 _VARIABLE = re.compile(r"\$([0-9]|\{|(request_)?uri\b)")
+_NGINX_VARIABLE = re.compile(
+    r"\$(remote_addr|host|scheme|request_(id|uri)|proxy_add_x_forwarded_for|http_\w+)\b"
+)
 _PROGRAM_MAX = re2.PROGRAM_MAX * 4 // 5
 """Leaves room for what the gateway puts around an expression."""
 
@@ -33,6 +37,8 @@ def check_entry(entry: EntryRule) -> None:
                 *at,
                 field,
             )
+    if found_fault := next(_idle_fields(entry), None):
+        raise RuleSyntaxError(found_fault[1], *at, found_fault[0])
     try:
         for match in matches_of(entry):
             _check_headers(match)
@@ -43,6 +49,27 @@ def check_entry(entry: EntryRule) -> None:
             raise ValueError(f"it may need more than {re2.ROUTES_MAX} of Envoy's routes: divide it")
     except ValueError as error:
         raise RuleSyntaxError(str(error), *at, "match") from None
+
+
+def _idle_fields(entry: EntryRule) -> Iterator[tuple[str, str]]:
+    """Yield the fields that would not do what their author means, each with the reason."""
+    asked, answered = entry.request_headers, entry.response_headers
+    for _, value in (*asked.set, *asked.add, *answered.set, *answered.add):
+        if found := _NGINX_VARIABLE.search(value):
+            yield "headers", f"{found[0]} would be sent as it stands: headers have no variables"
+    for each in entry.branches:
+        if re.fullmatch(r"(localhost|[0-9.]+):[0-9]+", each.forward):
+            yield "forward", f"{each.forward} is no service: write http://{each.forward}"
+    wanted = [each for each in entry.match.path if each[:1] != "!"]
+    if entry.strip and wanted and not any(_may_be_under(each, entry.strip) for each in wanted):
+        yield "strip", f"no path that 'match.path' fits begins with {entry.strip}/"
+
+
+def _may_be_under(pattern: str, prefix: str) -> bool:
+    start, *rest = map(unquote, WILDCARD.split(pattern))
+    folder = f"{unquote(prefix)}/"
+    is_open = bool(rest) and folder.startswith(start)
+    return pattern[:1] == "~" or is_open or f"{start}/".startswith(folder)
 
 
 def _regexes(patterns: Patterns) -> list[str]:
