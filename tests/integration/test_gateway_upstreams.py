@@ -97,6 +97,10 @@ def test_only_a_server_with_the_right_certificate_gets_requests() -> None:
         assert [get(port, **large | each)[0] for each in more] == [200, 431, 502]
         explained = site.run("rules explain --from gateway --path /0/a")
         assert f"forwards to https://localhost:{good}/v1/a" in explained
+        beside = ("--service", "web", "--listen-port", out := free_port())
+        site.start("proxy", *beside, "--upstream-ca", authority).says("can call")
+        assert get(out, "/a", host="by-host") == (200, "localhost by-host /a")
+        assert get(out, "/a", host="misnamed")[0] == 503
         authority.write_text("no certificate")
         refusal = site.run(f"gateway --port {free_port()} --upstream-ca {authority}", code=2)
         assert "holds no certificate" in refusal

@@ -178,6 +178,7 @@ async def run(
     proxy_port: int | None,
     envoy: str | None,
     state_dir: Path | None,
+    upstream_ca: Path | None,
 ) -> int:
     """Run PROGRAM as an instance of SERVICE; exit with its exit code."""
     if not command:
@@ -197,6 +198,7 @@ async def run(
         proxy_port=proxy_port,
         envoy=envoy,
         state_dir=state_dir,
+        upstream_ca=upstream_ca,
     )
     beside = ProgramProxy(choice, target, service, place, report)
     registry = beside.registry

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from pathlib import Path
 from typing import NamedTuple
 
 from ssgovern.capabilities.proxy.agent.agent import Agent
@@ -16,6 +17,7 @@ from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
+from ssgovern.capabilities.proxy.envoy.trust import write_trust
 from ssgovern.capabilities.rules.language.proxies import reported_by
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.registry import Registry
@@ -41,6 +43,7 @@ class SidecarPlan(NamedTuple):
     has_xds: bool
     envoy: str | None
     place: ServedPlace
+    upstream_ca: Path | None = None
 
 
 @asynccontextmanager
@@ -62,13 +65,14 @@ async def agent_for(
     proxy = ProxyIdentity(kind="grpc", service=service, labels=plan.labels)
     async with Agent(context, directory) as agent:
         if ports is not None:
+            trust = write_trust(directory, plan.upstream_ca)
             envoy = EnvoySupervisor(
                 find_envoy(plan.envoy), directory, service, announce, concurrency=1
             )
             inbound = [ports.inbound[:2]] if ports.inbound else []
             await agent.start_envoy(envoy, [("127.0.0.1", ports.outbound), *inbound])
             layout = SidecarLayout(*ports, directory.learning_socket)
-            sidecar = replace(proxy, kind="sidecar", has_inbound=has_inbound)
+            sidecar = replace(proxy, kind="sidecar", has_inbound=has_inbound, trust=trust)
             steering = await agent.steer(sidecar, layout, plan.place)
             agent.stack.callback((await layout.serve_learning(steering)).close)
         if plan.has_xds:

@@ -40,6 +40,7 @@ class ProxyChoice:
     """Where Envoy receives the program's calls; by default any free port."""
     envoy: str | None
     state_dir: Path | None
+    upstream_ca: Path | None = None
 
 
 class ProgramProxy:
@@ -126,7 +127,9 @@ class ProgramProxy:
                 raise ConfigError("gRPC would read GRPC_XDS_BOOTSTRAP and ignore --xds: unset it")
         port = choice.proxy_port or choice.program_port or 0
         served = beside.ServedPlace(place.get("instance_id") or "", own["host"], port)
-        plan = beside.SidecarPlan(key, labels, ports, choice.has_xds, choice.envoy, served)
+        plan = beside.SidecarPlan(
+            key, labels, ports, choice.has_xds, choice.envoy, served, choice.upstream_ca
+        )
         return beside.agent_for(plan, self.registry, self._directory, announce)
 
 

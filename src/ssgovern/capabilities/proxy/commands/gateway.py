@@ -70,12 +70,6 @@ def _networks(
 )
 @click.option("--tls-port", type=_PORT, help=f"Port for HTTPS.  [default: {_TLS_PORT}]")
 @click.option(
-    "--upstream-ca",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    metavar="FILE",
-    help="CAs to trust beside the system's, when forwarding by HTTPS.",
-)
-@click.option(
     "--trusted-proxies",
     multiple=True,
     callback=_networks,

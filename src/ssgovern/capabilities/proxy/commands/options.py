@@ -19,7 +19,13 @@ F = TypeVar("F", bound=Callable[..., object])
 
 
 def envoy_options(function: F) -> F:
-    """Add `--envoy` and `--state-dir`."""
+    """Add `--envoy`, `--state-dir` and `--upstream-ca`."""
+    function = click.option(
+        "--upstream-ca",
+        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        metavar="FILE",
+        help="CAs to trust beside the system's, when Envoy forwards by HTTPS.",
+    )(function)
     function = click.option(
         "--state-dir",
         envvar="SS_GOVERN_STATE_DIR",

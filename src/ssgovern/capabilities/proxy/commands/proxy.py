@@ -66,6 +66,7 @@ async def proxy(
     proxy_port: int | None,
     envoy: str | None,
     state_dir: Path | None,
+    upstream_ca: Path | None,
 ) -> None:
     """Govern the HTTP calls of a program on this machine or in this pod, through Envoy."""
     if port is None and (proxy_port or check):
@@ -80,6 +81,7 @@ async def proxy(
         listen_port=listen_port,
         envoy=envoy,
         state_dir=state_dir,
+        upstream_ca=upstream_ca,
     )
     place["group"] = target.group_name
     beside = ProgramProxy(choice, target, service, place, report)

@@ -35,6 +35,9 @@ class OperatorSignals:
 
     async def reopen_logs(self, envoy: EnvoySupervisor) -> None:
         """Make Envoy reopen its access log after each SIGHUP, until cancelled."""
+        if envoy.is_taken_over:
+            # A SIGHUP may have come while no agent listened.
+            self._events[signal.SIGHUP].set()
         while True:
             await self._next(signal.SIGHUP)
             try:
@@ -42,7 +45,7 @@ class OperatorSignals:
             except UnavailableError as error:
                 self._announce(f"the access log was not reopened: {error}")
             else:
-                self._announce("SIGHUP: Envoy reopens the access log, if there is one")
+                self._announce("Envoy reopens the access log, if there is one")
 
     async def wait_upgrade(self) -> None:
         """Return after a SIGUSR2, if the installed program accepts this command line."""
