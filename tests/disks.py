@@ -48,8 +48,15 @@ class LoopDisk:
             os.close(directory)
 
     def power_on(self) -> None:
-        """Remount the file system."""
+        """Mount the file system again, from a copy of its image.
+
+        A mount namespace that another test made meanwhile keeps the old one alive. Mounting the
+        same file would return that one, which still fails all I/O.
+        """
         subprocess.run(["umount", str(self.mounted)], check=True)
+        copy = self._image.with_suffix(".new")
+        subprocess.run(["cp", "--sparse=always", str(self._image), str(copy)], check=True)
+        copy.replace(self._image)
         subprocess.run(self._mount, check=True)
         self.is_on = True
 
