@@ -194,6 +194,12 @@ class FarNodes:
                 of = configuration_pb2.ListConfigGroupsRequest.FromString(body)
                 groups = configuration.groups(of.namespace, validation.reach(of.reach))
                 return configuration_pb2.ListConfigGroupsResponse(groups=groups)
+            case "find":
+                search = configuration_pb2.FindConfigRequest.FromString(body)
+                return configuration.find_items(search, validation.reach(search.reach))
+            case "count":
+                count = configuration_pb2.CountConfigRequest.FromString(body)
+                return configuration.count_items(count, validation.reach(count.reach))
             case "proposal":
                 one = configuration_pb2.ReadConfigProposalRequest.FromString(body)
                 return configuration.proposal(one)

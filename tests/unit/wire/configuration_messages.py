@@ -85,6 +85,27 @@ CHUNK = log_pb2.SnapshotChunk(parts=[log_pb2.SnapshotPart(name="config", body=en
 PARTS: dict[str, Message] = {
     "config-groups-request": pb.ListConfigGroupsRequest(namespace="prod", reach=[KEY]),
     "config-groups-response": pb.ListConfigGroupsResponse(groups=["shop"], next_page_token="-"),
+    "config-find-request": pb.FindConfigRequest(
+        namespace="prod",
+        group="shop",
+        name="db",
+        search="redis",
+        after=KEY,
+        page_size=50,
+        shards=b"\x01",
+        reach=[KEY],
+    ),
+    "config-find-response": pb.FindConfigResponse(
+        items=[pb.ConfigItem(item=KEY)],
+        left_out=[pb.ConfigItem(item=KEY, left_out="secret")],
+        looked_at=KEY,
+    ),
+    "config-count-request": pb.CountConfigRequest(shards=b"\x03", reach=[KEY], counted=b"\x01"),
+    "config-count-response": pb.CountConfigResponse(
+        groups=[pb.ConfigGroupCount(namespace="prod", group="shop", items=151)],
+        proposals=[pb.ConfigProposal(item=KEY)],
+        counted=b"\x02",
+    ),
     "metadata-settings-capabilities": metadata_pb2.ClusterSettings(
         format_version=2, capabilities=["config"]
     ),

@@ -57,7 +57,10 @@ APPROVE = "config-approve"
 NEWEST = (1 << 64) - 1
 """A version number higher than any real one."""
 
-_Listing: TypeAlias = pb.ListConfigRequest | pb.ListConfigGroupsRequest | pb.ConfigProposalsRequest
+_Paged: TypeAlias = (
+    pb.ListConfigRequest | pb.FindConfigRequest | pb.CountConfigRequest | pb.ConfigProposalsRequest
+)
+_Listing: TypeAlias = _Paged | pb.ListConfigGroupsRequest
 
 
 class HttpPort(Protocol):
@@ -152,7 +155,8 @@ class ItemsFor:
             first = ServiceKey(request.namespace, request.group, request.prefix)
             if self._access is None or self._access.implies(self._principal, self._to_read, first):
                 return
-        if (reach := self.reach(request.namespace)) is not None:
+        namespace = "" if isinstance(request, pb.CountConfigRequest) else request.namespace
+        if (reach := self.reach(namespace)) is not None:
             topics = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
             del request.reach[:]
             request.reach.extend(reach_to_wire(topics))
@@ -205,12 +209,7 @@ class ItemsFor:
         self.check_read(key)
         return await (await self._raw(key.namespace)).released(key.service, group=key.group)
 
-    async def pages(
-        self,
-        operation: str,
-        request: pb.ListConfigRequest | pb.ConfigProposalsRequest,
-        answer: type[M],
-    ) -> list[M]:
+    async def pages(self, operation: str, request: _Paged, answer: type[M]) -> list[M]:
         """Return one page of a listing from each primary."""
         self.restrict(request)
 

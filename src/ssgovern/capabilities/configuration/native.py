@@ -282,6 +282,18 @@ def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
         call.reply(call.service.list_items(request, reach))
 
 
+def _find(call: NativeRequest[pb.FindConfigRequest]) -> None:
+    if call.try_admit():
+        reach = call.reach(list(call.request.reach), "", (call.request.namespace, ""))
+        call.reply(call.service.find_items(call.request, reach))
+
+
+def _count(call: NativeRequest[pb.CountConfigRequest]) -> None:
+    if call.try_admit():
+        reach = call.reach(list(call.request.reach), "")
+        call.reply(call.service.count_items(call.request, reach))
+
+
 def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | None:
     """Return the key of a listing's prefix if another capability owns the items with that prefix,
     and otherwise None.
@@ -398,6 +410,8 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "purge": NativeOperation(pb.ConfigPurged, _purge, "admin", _item),
     "rotate_key": NativeOperation(pb.RotateConfigKeyRequest, _rotate, "admin"),
     "list": NativeOperation(pb.ListConfigRequest, _list, "config-read", _claimed_prefix),
+    "find": NativeOperation(pb.FindConfigRequest, _find, "config-read"),
+    "count": NativeOperation(pb.CountConfigRequest, _count, "config-read"),
     "groups": NativeOperation(pb.ListConfigGroupsRequest, _groups, "config-read"),
     "begin_release": NativeOperation(pb.ConfigBegun, _begin, "config-publish", _release),
     "prepare_release": NativeOperation(

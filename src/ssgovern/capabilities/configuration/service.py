@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import finding
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content import searching
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
@@ -423,12 +424,9 @@ class ConfigService:
                 version = item.present
                 found, left_out = None, ""
                 if version is not None and request.search:
-                    # Never search secret content: a match would confirm a guess at the secret.
-                    content = b"" if version.secret else version.content
-                    searched_bytes += searching.ITEM_BYTES + len(content)
-                    found = searching.find(content, request.search)
-                    if found is None and request.with_left_out:
-                        left_out = searching.why_left_out(version)
+                    found, why, cost_bytes = searching.search_version(version, request.search)
+                    searched_bytes += cost_bytes
+                    left_out = why if request.with_left_out else ""
                 # An item that is only prepared for a release has no version.
                 if version is not None and (found is not None or left_out or not request.search):
                     line = response.items.add(version=without_content(version))
@@ -447,6 +445,18 @@ class ConfigService:
                 response.next_page_token = key.service
                 break
         return response
+
+    def find_items(
+        self, request: pb.FindConfigRequest, reach: Reach | None
+    ) -> pb.FindConfigResponse:
+        """Like `list_items`, across namespaces and groups, and by any part of the name."""
+        return finding.find_items(self._registry, request, reach)
+
+    def count_items(
+        self, request: pb.CountConfigRequest, reach: Reach | None
+    ) -> pb.CountConfigResponse:
+        """Count the items that the caller may see (`reach`), by namespace and group."""
+        return finding.count_items(self._registry, request, reach)
 
     # --- proposals ---------------------------------------------------------------------------
 

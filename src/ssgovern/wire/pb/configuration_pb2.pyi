@@ -466,6 +466,66 @@ class ListConfigResponse(_message.Message):
     next_page_token: str
     def __init__(self, items: _Optional[_Iterable[_Union[ConfigItem, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
+class FindConfigRequest(_message.Message):
+    __slots__ = ("namespace", "group", "name", "search", "after", "page_size", "shards", "reach")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SEARCH_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    REACH_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    group: str
+    name: str
+    search: str
+    after: _model_pb2.ServiceKey
+    page_size: int
+    shards: bytes
+    reach: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
+    def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., name: _Optional[str] = ..., search: _Optional[str] = ..., after: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., page_size: _Optional[int] = ..., shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ...) -> None: ...
+
+class FindConfigResponse(_message.Message):
+    __slots__ = ("items", "left_out", "looked_at")
+    ITEMS_FIELD_NUMBER: _ClassVar[int]
+    LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
+    LOOKED_AT_FIELD_NUMBER: _ClassVar[int]
+    items: _containers.RepeatedCompositeFieldContainer[ConfigItem]
+    left_out: _containers.RepeatedCompositeFieldContainer[ConfigItem]
+    looked_at: _model_pb2.ServiceKey
+    def __init__(self, items: _Optional[_Iterable[_Union[ConfigItem, _Mapping]]] = ..., left_out: _Optional[_Iterable[_Union[ConfigItem, _Mapping]]] = ..., looked_at: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ...) -> None: ...
+
+class CountConfigRequest(_message.Message):
+    __slots__ = ("shards", "reach", "counted")
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    REACH_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
+    shards: bytes
+    reach: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
+    counted: bytes
+    def __init__(self, shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., counted: _Optional[bytes] = ...) -> None: ...
+
+class ConfigGroupCount(_message.Message):
+    __slots__ = ("namespace", "group", "items")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    ITEMS_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    group: str
+    items: int
+    def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., items: _Optional[int] = ...) -> None: ...
+
+class CountConfigResponse(_message.Message):
+    __slots__ = ("groups", "proposals", "counted")
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    PROPOSALS_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
+    groups: _containers.RepeatedCompositeFieldContainer[ConfigGroupCount]
+    proposals: _containers.RepeatedCompositeFieldContainer[ConfigProposal]
+    counted: bytes
+    def __init__(self, groups: _Optional[_Iterable[_Union[ConfigGroupCount, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[ConfigProposal, _Mapping]]] = ..., counted: _Optional[bytes] = ...) -> None: ...
+
 class RotateConfigKeyRequest(_message.Message):
     __slots__ = ("page_token", "shards")
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]

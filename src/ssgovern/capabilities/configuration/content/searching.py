@@ -25,7 +25,15 @@ class SearchMatch(NamedTuple):
     """An excerpt of the matching line."""
 
 
-def why_left_out(version: pb.ConfigVersion) -> str:
+def search_version(version: pb.ConfigVersion, query: str) -> tuple[SearchMatch | None, str, int]:
+    """Return the first match, else why there may be one all the same, and the cost in bytes."""
+    # Never search secret content: a match would confirm a guess at the secret.
+    content = b"" if version.secret else version.content
+    found = find(content, query)
+    return found, "" if found else _why_left_out(version), ITEM_BYTES + len(content)
+
+
+def _why_left_out(version: pb.ConfigVersion) -> str:
     """Return why a search may miss a text that a version holds, or "" if it cannot."""
     if version.secret:
         return "secret"
