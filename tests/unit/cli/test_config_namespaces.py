@@ -116,12 +116,19 @@ def test_an_import_reports_what_it_did_not_do(
 def test_an_import_says_where_nacos_clients_look(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """An import into `DEFAULT_GROUP` names the command that fills the group `default`."""
+    """An import into `DEFAULT_GROUP` names the option that fills the group `default`."""
 
     async def body(command: Command, configuration: Configuration) -> None:
         await command("import", zipped(tmp_path, {"shop/a.txt": "a"}))
         assert "Nacos clients" not in capsys.readouterr().err
         await command("import", zipped(tmp_path, {"DEFAULT_GROUP/a.txt": "a"}))
-        assert "copy --all -n prod -g DEFAULT_GROUP --to-group default" in capsys.readouterr().err
+        assert "--for-nacos" in capsys.readouterr().err
+        assert not await configuration.items(group="default")
+        both = {"DEFAULT_GROUP/a.txt": "a", "default/b.txt": "b"}
+        with pytest.raises(InvalidArgumentError, match=r"both have a\.txt"):
+            await command("import", zipped(tmp_path, both | {"default/a.txt": "c"}), "--for-nacos")
+        await command("import", zipped(tmp_path, both), "--for-nacos")
+        assert "the two groups become one" in capsys.readouterr().err
+        assert [e.name for e in await configuration.items(group="default")] == ["a.txt", "b.txt"]
 
     with_commands(body)

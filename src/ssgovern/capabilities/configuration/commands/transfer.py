@@ -19,8 +19,8 @@ from ssgovern.capabilities.configuration.commands.sync import (
     secret_option,
 )
 from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
-from ssgovern.capabilities.configuration.content.dumps import NACOS_GROUP, PUBLIC, Dump, is_dump
-from ssgovern.capabilities.configuration.content.layouts import Packed
+from ssgovern.capabilities.configuration.content.dumps import Dump, is_dump
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC, Packed
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (
     Archive,
@@ -257,17 +257,17 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
 
 
 _NACOS_GROUP_HINT = (
-    "DEFAULT_GROUP: Nacos clients that ask for this group read the group default. For them, run"
-    " `ss-govern config copy --all -n {} -g DEFAULT_GROUP --to-group default` after the import."
+    "DEFAULT_GROUP: Nacos clients that ask for this group read the group default. For them, import"
+    " with --for-nacos."
 )
 
 _IMPORT_HELP = """\b
 Examples:
-  ss-govern config import nacos_config_export.zip -n prod --dry-run
+  ss-govern config import nacos_config_export.zip --for-nacos -n prod --dry-run
   ss-govern config import nacos_mysql_dump.sql --tenant dev -n dev
   ss-govern config import apollo_config_export.zip --from apollo --env PRO -n prod
   ss-govern config import shop.zip -n prod --secret 'db-*.yaml' --secret 'cipher-*'
-Nacos groups are kept, except that a dump's DEFAULT_GROUP becomes default.
+Nacos groups are kept. DEFAULT_GROUP becomes default with --for-nacos, and in a dump.
 Each Apollo application becomes a group, and each non-default cluster a
 group APPLICATION+CLUSTER. With -g all items go to that group. An existing item keeps the type,
 description and labels that the archive does not state. Skipped files are named.
@@ -281,6 +281,11 @@ description and labels that the archive does not state. Skipped files are named.
     "layout",
     type=click.Choice(("nacos", "apollo")),
     help="Layout of the archive.  [default: detected]",
+)
+@click.option(
+    "--for-nacos",
+    is_flag=True,
+    help="Import DEFAULT_GROUP into the group default, where Nacos clients read it.",
 )
 @click.option("--env", "environment", default="", help="The Apollo environment to import.")
 @click.option("--tenant", default="", metavar="ID", help="The Nacos namespace to read from a dump.")
@@ -300,6 +305,7 @@ async def import_items(
     target: Target,
     file: Path,
     layout: str | None,
+    for_nacos: bool,
     environment: str,
     tenant: str,
     folder: str,
@@ -313,8 +319,10 @@ async def import_items(
 
     FILE is a zip file, or a MySQL dump of Nacos's table config_info, which is parsed and never run.
     """
+    if for_nacos and target.group:
+        raise click.UsageError("pass either --for-nacos or --group")
     with file.open("rb") as opened:
-        options = ArchiveOptions(layout or "", environment, encoding, folder)
+        options = ArchiveOptions(layout or "", environment, encoding, folder, for_nacos)
         archive = _opened(opened, file.name, options, tenant, target.namespace)
         listing = archive.listing
         check_patterns([each.name for each in listing.items], secrets)
@@ -329,6 +337,8 @@ async def import_items(
                     f" {target.group}: clients that ask for another group will not find the items",
                     err=True,
                 )
+            if for_nacos and target.namespace == PUBLIC:
+                listing.remarks.append(TransferNote(PUBLIC, "nacos_namespace"))
             for each in listing.remarks:
                 click.echo(f"{visible(each.name)}: {each.reason}", err=True)
             if faults := plan.faults:
@@ -340,7 +350,7 @@ async def import_items(
                 _show_left_out(listing.left_out)
                 raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
             if NACOS_GROUP in plan.wanted:
-                click.echo(_NACOS_GROUP_HINT.format(target.namespace), err=True)
+                click.echo(_NACOS_GROUP_HINT, err=True)
             comment = comment or f"imported from {file.name}"
             sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
             return await _make(sync, plan.wanted, list(listing.left_out))

@@ -22,6 +22,15 @@ _REASONS_IN_CHINESE = {
     "name": "其名称不能用作 zip 文件中的路径",
     "folder": "此目录被视为压缩包的顶层",
     "linked": "只含覆盖其他应用公共 namespace 的键",
+    "gone": "已被删除",
+    "no_match": "不含该文本（区分大小写）",
+    "not_replaced": "密文；请单独编辑",
+    "nacos_group": "导入到分组 default，Nacos 客户端从这里读取",
+    "nacos_namespace": (
+        "请求此命名空间的 Nacos 客户端读取的是配置 nacos.namespace 指定的命名空间，通常为 default；"
+        "要供它们使用，请导入到该命名空间"
+    ),
+    "nacos_merged": "压缩包中还有 DEFAULT_GROUP；两个分组将合为一个",
     "as_text": "语法有误，已作为文本导入",
 }
 

@@ -8,6 +8,8 @@ from typing import IO
 
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.layouts import (
+    NACOS_GROUP,
+    PUBLIC,
     ArchiveListing,
     Packed,
     described,
@@ -19,10 +21,6 @@ from ssgovern.capabilities.configuration.content.zips import Unpacked, naming
 from ssgovern.capabilities.configuration.sdk.content import check_size
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import DEFAULT_GROUP
-
-NACOS_GROUP = "DEFAULT_GROUP"
-PUBLIC = "public"
-"""Nacos's default namespace, which its tables also spell as an empty tenant."""
 
 _ITEMS, _TAGS = "config_info", "config_tags_relation"
 _COLUMNS = {

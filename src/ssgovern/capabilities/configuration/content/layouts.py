@@ -18,8 +18,13 @@ from ssgovern.capabilities.configuration.sdk.syntax import TYPES, parse_document
 from ssgovern.capabilities.configuration.sdk.tree import Tagged, plain
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import SCHEMA
 
+NACOS_GROUP = "DEFAULT_GROUP"
+"""Nacos's clients that ask for this group read our default group."""
+PUBLIC = "public"
+"""Nacos's default namespace, which its tables also spell as an empty tenant."""
 METADATA = ".metadata.yml"
 METADATA_V1 = ".meta.yml"
 """Holds only the names of applications, which items do not have."""
@@ -96,7 +101,7 @@ def top_folder(paths: Collection[str]) -> str:
     while len({parts[0] for parts in files}) == 1 and len(files[0]) > 1:
         folder, below = files[0][0], [parts[1:] for parts in files]
         folders = {parts[0] for parts in below if len(parts) > 1}
-        if not folder.startswith("nacos_config") and "DEFAULT_GROUP" not in folders:
+        if not folder.startswith("nacos_config") and NACOS_GROUP not in folders:
             if any(len(parts) == 1 for parts in below):
                 break
             raise InvalidArgumentError(
@@ -127,6 +132,30 @@ def list_nacos(
             found.items.append(Packed(path, group, name) if slash else Packed(path, "", group))
     for path in listed:
         found.leave_out(path, "no_file")
+
+
+def move_for_nacos(found: ArchiveListing) -> None:
+    """Move the items of Nacos's default group to ours. Raises if two items would become one."""
+    theirs, ours = (
+        {each.name for each in found.items if each.group == group}
+        for group in (NACOS_GROUP, DEFAULT_GROUP)
+    )
+    if both := sorted(theirs & ours):
+        names = ", ".join(both[:10]) + ", …" * (len(both) > 10)
+        raise InvalidArgumentError(
+            f"nothing was imported: the groups {NACOS_GROUP} and {DEFAULT_GROUP} become one, and"
+            f" both have {names}. Remove one of each from the archive",
+            field="FILE",
+            twice=names,
+        )
+    if theirs:
+        found.remarks.append(TransferNote(NACOS_GROUP, "nacos_group"))
+    if theirs and ours:
+        found.remarks.append(TransferNote(DEFAULT_GROUP, "nacos_merged"))
+    found.items = [
+        each._replace(group=DEFAULT_GROUP) if each.group == NACOS_GROUP else each
+        for each in found.items
+    ]
 
 
 def _comparable(path: str) -> str:

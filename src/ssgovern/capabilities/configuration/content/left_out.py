@@ -20,9 +20,18 @@ REASONS = {
     "no_right": "secret; reading it requires the right config-read-secret",
     "trial": "its version on trial; the present version is included",
     "name": "its name cannot be a path in a zip file",
+    "gone": "it has been deleted",
+    "no_match": "it does not contain the text; upper and lower case count",
+    "not_replaced": "secret; edit it by itself",
     # Remarks on what is imported.
     "folder": "this folder is read as the top of the archive",
     "linked": "holds only the keys that override another application's public namespace",
+    "nacos_group": "imported into the group default, where Nacos clients read it",
+    "nacos_namespace": (
+        "Nacos clients that ask for this namespace read the one that the setting nacos.namespace"
+        " names, normally default; for them, import into that namespace"
+    ),
+    "nacos_merged": "the archive also has DEFAULT_GROUP; the two groups become one",
     "as_text": "its syntax is invalid, so it is imported as text",
 }
 

@@ -29,6 +29,7 @@ from ssgovern.capabilities.configuration.content.layouts import (
     is_metadata,
     list_nacos,
     metadata_of,
+    move_for_nacos,
     noise_in,
     top_folder,
 )
@@ -62,6 +63,8 @@ class ArchiveOptions(NamedTuple):
     """The fallback for contents, as in `read_saved`, and for file names."""
     folder: str = ""
     """The folder to read; "." for the whole archive."""
+    for_nacos: bool = False
+    """Whether to put items into the groups in which Nacos's clients read them."""
 
 
 class Unpacked(NamedTuple):
@@ -138,6 +141,8 @@ class Archive:
                 found.remarks.append(TransferNote(top, "folder"))
                 paths = dict.fromkeys(path for path in every if path.startswith(top))
             list_nacos(paths, top, self._text, found)
+            if options.for_nacos:
+                move_for_nacos(found)
         for path in every:
             if path not in paths:
                 found.leave_out(*(noise_in(path) or (path, "outside")))
