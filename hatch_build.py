@@ -1,4 +1,4 @@
-"""The build hook: adds the compiled hot path to a wheel, if this machine can compile it.
+"""The build hook: adds the console's editor and the compiled hot path, where it can.
 
 `SS_GOVERN_PURE_PYTHON=1` builds a wheel for all platforms instead. `WHEEL_PLATFORM` names the
 platform that `CC` compiles for, and makes a failure to compile an error.
@@ -17,9 +17,14 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
-class CompiledHotPath(BuildHookInterface):
+class BuiltFiles(BuildHookInterface):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         self._scratch = tempfile.TemporaryDirectory()
+        editor = runpy.run_path(str(Path(self.root, "scripts/fetch_editor.py")))
+        try:
+            editor["fetch"]()
+        except editor["CannotFetchError"] as error:
+            print(editor["notice"](error), file=sys.stderr)
         build = runpy.run_path(str(Path(self.root, "scripts/build_compiled.py")))
         platform = os.environ.get("WHEEL_PLATFORM", "")
         if build["is_pure_wanted"](os.environ) and not platform:

@@ -145,6 +145,8 @@ def main() -> None:
     for old in (*dist.glob("ss_govern-*"), *dist.glob(f"{STARTER}-*"), *dist.glob("SHA256SUMS")):
         old.unlink()
 
+    # The source package carries the editor, so that installing from it needs no npm.
+    run(sys.executable, "scripts/fetch_editor.py", *["--optional"] * options.draft)
     # The wheels are built from the source package, which proves that package complete.
     build = (sys.executable, "-m", "build", "--no-isolation", "--outdir", dist)
     run(*build, SOURCE_DATE_EPOCH=built_at(), SS_GOVERN_PURE_PYTHON="1")

@@ -54,8 +54,12 @@ find_python() {
 
 is_current() { [ "$(cat "$venv/.stamp-$1" 2>/dev/null)" = "$stamp" ] && is_supported "$venv/bin/python"; }
 
-# Compiles the hot path again if its sources have changed. Without a compiler it prints a notice.
-compile() { "$venv/bin/python" scripts/build_compiled.py --optional; }
+# Brings the compiled hot path and the console's editor up to date. Without a compiler, or without
+# npm, it prints a notice.
+compile() {
+    "$venv/bin/python" scripts/build_compiled.py --optional
+    "$venv/bin/python" scripts/fetch_editor.py --optional
+}
 
 install() {
     if ! "$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$@"; then

@@ -170,6 +170,16 @@ def test_the_node_of_the_wheel_has_its_console(node: Serving) -> None:
         assert answer.headers["content-type"].startswith("text/css")
 
 
+def test_every_wheel_has_the_editor(released: Released) -> None:
+    """The console's editor and its licence are in all wheels, though not in the repository."""
+    if not shutil.which("npm"):
+        pytest.skip("npm is not installed")
+    for path in released.dist.glob("*.whl"):
+        with zipfile.ZipFile(path) as wheel:
+            names = {Path(each).name for each in wheel.namelist()}
+        assert {"ace.js", "ace.css", "ace.LICENSE.txt"} <= names, path.name
+
+
 def test_the_node_of_a_linux_wheel_is_compiled(released: Released, node: Serving) -> None:
     """The release has a wheel with the compiled hot path for this machine, and one without."""
     if not list(released.dist.glob(f"*manylinux*_{platform.machine()}.whl")):
