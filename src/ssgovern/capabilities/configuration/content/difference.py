@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 _CONTEXT = 3
 """Lines shown before and after a change."""
-_COMPARED_MAX = 5_000
+COMPARED_MAX = 5_000
 """Maximum number of lines compared per text."""
 _ROWS_MAX = 1_000
 """Maximum number of rows shown."""
@@ -50,16 +50,16 @@ class Diff(NamedTuple):
 _Step = tuple[str, int, int, int, int]
 
 
-def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[DiffLine]:
+def difference(old: str, new: str, compared_max: int = COMPARED_MAX) -> list[DiffLine]:
     """Return the changed lines with context; empty if the texts are equal.
 
     A changed region longer than `compared_max` lines is shown as replaced.
     """
     before, after = old.splitlines(keepends=True), new.splitlines(keepends=True)
-    head = _alike(before, after)
+    head = alike(before, after)
     if head == len(before) == len(after):
         return []
-    tail = _alike(before[head:][::-1], after[head:][::-1])
+    tail = alike(before[head:][::-1], after[head:][::-1])
     start = max(0, head - _CONTEXT)
     a = before[start : len(before) - max(0, tail - _CONTEXT)]
     b = after[start : len(after) - max(0, tail - _CONTEXT)]
@@ -129,6 +129,6 @@ def _line(sign: str, old: int, new: int, text: str) -> DiffLine:
     return DiffLine(sign, old, new, plain, plain != text)
 
 
-def _alike(a: Sequence[str], b: Sequence[str]) -> int:
+def alike(a: Sequence[str], b: Sequence[str]) -> int:
     """Return how many lines two texts have in common at the beginning."""
     return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(a, b, strict=False)))
