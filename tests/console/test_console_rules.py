@@ -222,7 +222,8 @@ def test_a_fault_is_shown_at_its_place(guarded: Guarded, opened: Opened, shot: S
     expect(page.locator("#review")).to_contain_text("line 4, column 4")
     page.locator("#go-to-fault").click()
     shot(page, "rules-fault")
-    assert page.evaluate("document.activeElement.selectionStart") == bad.index("timeuot")
+    page.keyboard.type("X")
+    assert page.locator("textarea[name=content]").input_value().index("X") == bad.index("timeuot")
     with guarded.registry.subscribe("mail"):
         fill(page, content=bad.replace("timeuot", "timeout"))
         expect(page.locator("#unable")).to_contain_text("follows no rules")

@@ -53,6 +53,9 @@ class Assets:
                 f"/static/{digest}/{file.name}", media_type, body, gzip.compress(body, 6, mtime=0)
             )
 
+    def __contains__(self, name: str) -> bool:
+        return name in self._by_name
+
     def address(self, name: str) -> str:
         """Return a file's URL."""
         return self._by_name[name].address

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
 from ssgovern.capabilities.configuration import limits
+from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 from ssgovern.capability import LazyModule
 
@@ -22,12 +23,13 @@ _ITEM = "/api/v1/namespaces/{namespace}/config/{group}/{service}"
 CONSOLE = ConsoleExtension(
     "config",
     pages=lambda: here.pages.add,
-    texts=TEXTS,
+    texts=TEXTS | SCRIPT_TEXTS,
     package=__name__,
     template_globals=lambda: here.template_globals.template_globals,
     form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
     audit_routes=(
         ("post", "/do/config/{namespace}/{group}/{service}/{action}", "config_{action}"),
+        ("post", "/do/config/delete", "config_delete_ticked"),
         ("post", "/do/config/{action}", "config_{action}"),
         ("post", "/review/config/{namespace}/{group}/{service}", "config_review"),
         ("put", _ITEM, "config_publish"),

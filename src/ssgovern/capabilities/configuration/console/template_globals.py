@@ -5,6 +5,7 @@ from __future__ import annotations
 from urllib.parse import urlencode
 
 from ssgovern.api.http.console.rendering import Renderer, part
+from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -20,6 +21,8 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     return {
         "audience": lambda audience: audience_text(renderer, audience),
         "config_url": config_url,
+        "has_editor": "ace.js" in renderer.assets,
+        "editor_words": {each: renderer.say(each, time="{time}") for each in SCRIPT_TEXTS},
     }
 
 

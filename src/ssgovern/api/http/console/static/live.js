@@ -7,6 +7,10 @@
   const held = new Map();
   let source = null, retry = 0, pause = FIRST_MS, timeoutMs = SILENT_MS, receivedAt = 0, begun = 0, lostAt = 0, address = "", token = null;
 
+  const TOLD = "ssgovern-told";
+  // A browser that blocks cookies throws on this property.
+  const storage = (() => { try { return sessionStorage; } catch { return null; } })();
+  const hasEdit = () => document.querySelector("[data-unsaved]") !== null;
   const byId = (id) => document.getElementById(id);
   const words = () => { const el = byId("live"); return el ? JSON.parse(el.dataset.words) : {}; };
   const wanted = () => {
@@ -96,6 +100,7 @@
     if (message.points && window.ssgovernCharts) ssgovernCharts.add(message.points);
     showPicked();
     fillSlots();
+    document.dispatchEvent(new Event("ssgovern:updated"));
   }
   // A capability's panel may hold the content for slots elsewhere on the page.
   function fillSlots() {
@@ -220,6 +225,11 @@
     byId("toasts").append(el);
     setTimeout(() => el.remove(), kind === "bad" ? 12000 : 5000);
   }
+  // The result of an action that led to this page.
+  if (byId("toasts") && storage?.getItem(TOLD)) {
+    toast(storage.getItem(TOLD), "good");
+    storage.removeItem(TOLD);
+  }
   // Asks for confirmation, with a warning if the action would leave no instance in traffic.
   function ask(button, text, rows, go) {
     const dialog = byId("ask"), yes = dialog.querySelector("[value=yes]"), warning = byId("ask-warning");
@@ -308,12 +318,17 @@
       let result = {};
       try { result = JSON.parse(xhr.responseText); } catch { /* not JSON: no message to show */ }
       if (xhr.status >= 200 && xhr.status < 300) {
-        if (elt.dataset.then) location.href = elt.dataset.then;
+        if (elt.dataset.then && !result.failed) {
+          document.dispatchEvent(new Event("ssgovern:done"));
+          if (result.told && !result.secret) storage?.setItem(TOLD, result.told);
+          location.href = elt.dataset.then;
+          return;
+        }
         if (result.told && !result.secret) toast(result.told, result.failed ? "bad" : "good");
         return;
       }
-      // Dialog forms show errors next to their fields.
-      if (elt.closest("#sheet")) return;
+      // Dialog forms show errors next to their fields, and an editor shows that the log-in has ended.
+      if (elt.closest("#sheet") || (xhr.status === 401 && hasEdit())) return;
       toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
       if (elt.matches("input[type=range]")) {
         elt.value = elt.defaultValue;
@@ -323,7 +338,7 @@
   });
   document.addEventListener("htmx:beforeSwap", (e) => {
     // On 401, reload the whole page instead of swapping an error into a table.
-    if (e.detail.xhr.status === 401) location.reload();
+    if (e.detail.xhr.status === 401 && !hasEdit()) location.reload();
   });
 
   // --- the weight slider shows its value while it moves
