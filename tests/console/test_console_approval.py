@@ -96,3 +96,32 @@ def test_two_people_publish(
         guarded.node.address, token=guarded.token, namespace="prod"
     ) as registry:
         assert registry.configuration.get("orders.yaml").approved_by == "bob"
+
+
+def test_a_secret_edit_outlives_the_log_in_without_being_stored(
+    guarded: Guarded, opened: Callable[[str, str], Page]
+) -> None:
+    """After a log-in in another tab the edit is published. The browser's storage never has it."""
+    guarded.registry.configuration.publish("key.yaml", "key: old\n", secret=True)
+    page = opened("admin", ADMIN)
+    content = page.locator("textarea[name=content]")
+    page.goto("/config/edit?item=new.yaml")
+    content.fill("key: soon secret\n")
+    assert page.evaluate("localStorage.length") == 1
+    page.get_by_label("Secret: kept encrypted").check()
+    assert page.evaluate("localStorage.length") == 0
+    page.once("dialog", lambda leaving: leaving.accept())
+    page.goto("/config/edit?item=key.yaml")
+    content.fill("key: hush\n")
+    page.context.clear_cookies()
+    page.locator("#check").click()
+    with page.context.expect_page() as other:
+        page.get_by_role("link", name="Log in in a new tab").click()
+    enter(other.value, "admin", ADMIN)
+    other.value.close()
+    expect(page.locator("#login-ended")).to_contain_text("logged in again", timeout=90_000)
+    assert "hush" not in page.evaluate("JSON.stringify([localStorage, sessionStorage])")
+    page.locator("#check").click()
+    page.locator("#publish").click()
+    page.locator("#reveal").click()
+    expect(page.locator("#revealed")).to_contain_text("key: hush")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import zipfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -43,10 +44,10 @@ def test_an_item_is_made_edited_compared_and_restored(
 ) -> None:
     """The editor reports syntax errors, previews diffs, restores versions and escapes text."""
     page = open_page("/config")
+    page.locator("#new-item").click()
     page.get_by_label("Name of the new item").fill("notes.yaml")
     page.keyboard.press("Enter")
     content, review = page.locator("textarea[name=content]"), page.locator("#review")
-    expect(content).to_be_focused()
     expect(page.locator("select[name=type]")).to_have_value("yaml")
     content.fill("pool: [3\n")
     page.locator("#check").click()
@@ -156,7 +157,7 @@ def test_a_version_is_tried_with_some_and_promoted(
 def test_concurrent_editors_do_not_overwrite_each_other(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """The second editor is rejected and shown the first one's change; open pages update live."""
+    """The second editor is rejected and can merge both edits; open pages update live."""
     registry.configuration.publish("shared.toml", "a = 1\nb = 1\n")
     watching = open_page("/config/default/default/shared.toml", 2)
     listing = open_page("/config?q=sha", 3)
@@ -168,15 +169,19 @@ def test_concurrent_editors_do_not_overwrite_each_other(
     expect(page.locator("#review ins")).to_have_count(1)
     registry.configuration.publish("shared.toml", "a = 1\nb = 2\n")
     expect(watching.locator("#config-content")).to_contain_text("b = 2")
-    expect(listing.locator("#config td").nth(3)).to_have_text("2")
+    expect(listing.locator("#config td").nth(4)).to_have_text("2")
     page.locator("#publish").click()
     expect(page.locator("#toasts .bad")).to_contain_text("it is at version 2")
     page.locator("#check").click()
     expect(page.locator("#review .notice")).to_contain_text(
         "published version 2 while you were editing"
     )
-    expect(page.locator("#review del")).to_have_count(2)
+    expect(page.locator("#publish")).to_be_hidden()
     assert registry.configuration.get("shared.toml").text == "a = 1\nb = 2\n"
+    page.locator("#merge").click()
+    page.locator("#publish:visible").click()
+    expect(page.locator("#toasts .good")).to_contain_text("is at version 3")
+    assert registry.configuration.get("shared.toml").text == "a = 2\nb = 2\n"
 
 
 def test_configuration_on_a_phone_and_in_chinese(
@@ -190,7 +195,7 @@ def test_configuration_on_a_phone_and_in_chinese(
         page = open_page(path, **phone)
         assert page.evaluate("document.documentElement.scrollWidth") <= 375
     expect(page.locator("#config-history")).to_contain_text("历史")
-    expect(page.locator("#config-trial")).to_contain_text("正在试用")
+    expect(page.locator("#config-trial")).to_contain_text("正在灰度")
     page.locator("#abandon").click()
     page.locator("#ask").get_by_role("button", name="放弃").click()
     page.get_by_role("link", name="编辑").click()
@@ -206,7 +211,7 @@ def test_a_zip_file_is_imported(
     file = tmp_path / "config.zip"
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("default/zipped.yaml", "pool: 2\n")
-        archive.writestr("default/other.txt", SCRIPT)
+        archive.writestr("DEFAULT_GROUP/other.txt", SCRIPT)
     page = open_page("/config")
     page.locator("#import").click()
     page.locator("#zip").set_input_files(file)
@@ -231,6 +236,115 @@ def test_an_item_is_copied(registry: ssgovern.blocking.Registry, open_page: Open
     page.locator("#publish").click()
     expect(page.locator("#search input[name=ns]")).to_have_value("prod")
     expect(page.locator("#config")).to_contain_text("copied from default/default")
+
+
+def test_items_are_found_everywhere_and_changed_together(
+    site: Site, registry: ssgovern.blocking.Registry, open_page: Open
+) -> None:
+    """A search covers all nodes' shards; ticks last across searches, for all four actions."""
+    names = [f"db-{n:02}.yaml" for n in range(52)]
+    with ssgovern.blocking.connect(site.cluster.addresses, namespace="uat", timeout=60.0) as uat:
+        for n, name in enumerate(names):
+            uat.configuration.publish(name, "host: redis-old\n", group=f"g{n % 2}")
+    page = open_page("/config?ns=default&text=REDIS-old")
+    rows = page.locator("#config tr")
+    page.get_by_role("link", name="Search all namespaces").click()
+    expect(rows).to_have_count(50)
+    page.locator("#next").click()
+    expect(rows.locator("a.name")).to_have_text(["db-49.yaml", "db-51.yaml"])
+    page.locator("[data-tick-all]").check()
+    page.locator("#replace-ticked").click()
+    page.get_by_label("Replace", exact=True).fill("redis-old")
+    page.get_by_label("With", exact=True).fill("redis-new")
+    page.keyboard.press("Enter")
+    expect(page.locator("#review ins")).to_have_text(["host: redis-new"] * 2)
+    page.locator("#publish").click()
+    expect(page.locator("#toasts")).to_contain_text("Items published: 2")
+
+    def tick(*parts: str) -> None:
+        for part in parts:
+            page.locator("#q").fill(part)
+            expect(rows.locator("a.name")).to_have_text([f"db{part}.yaml"])
+            rows.get_by_role("checkbox").check()
+
+    page.goto(site.address() + "/config?ns=uat")
+    expect(page.locator("#group option")).to_have_text(["All groups (52)", "g0 (26)", "g1 (26)"])
+    tick("-00", "-51")
+    page.locator("#copy-ticked").click()
+    page.get_by_label("To namespace").fill("uat2")
+    page.keyboard.press("Enter")
+    expect(page.locator("#new-namespace")).to_contain_text("Did you mean uat?")
+    page.locator("#publish").click()
+    expect(rows).to_have_count(2)
+    expect(page.locator("#ticked")).to_be_hidden()
+
+    tick("-51")
+    page.locator("#export-ticked").click()
+    with page.expect_download() as download:
+        page.locator("#download").click()
+    with zipfile.ZipFile(download.value.path()) as archive:
+        assert archive.read("g1/db-51.yaml") == b"host: redis-new\n"
+    page.get_by_role("link", name="Cancel").click()
+    tick("-00")
+    page.locator("#delete-ticked").click()
+    expect(page.locator("#review h3")).to_have_text(["uat2 / g0 / db-00.yaml"])
+    page.locator("#publish").click()
+    expect(page.locator("#config-empty")).to_contain_text("other namespaces or groups: 1")
+
+
+def test_the_editor_highlights_indents_searches_and_marks_errors(
+    registry: ssgovern.blocking.Registry, open_page: Open
+) -> None:
+    """The editor works under the console's policy, which would otherwise log an error."""
+    if not files("ssgovern.capabilities.configuration.console").joinpath("static/ace.js").is_file():
+        pytest.skip("this build has no editor: install npm, and run scripts/fetch_editor.py")
+    registry.configuration.publish("typed.yaml", "# pools\nredis: 'old'\n")
+    page = open_page("/config?text=redis%3A+%27old")
+    page.get_by_role("link", name="Edit").click()
+    expect(page.locator(".ace_comment")).to_have_text("# pools")
+    expect(page.locator(".ace_gutter-active-line")).to_have_text("2")
+    page.keyboard.press("Control+End")
+    page.keyboard.type("pool:\nsize: 3\nname: a: b")
+    expect(page.locator(".ace_gutter-cell.ace_error")).to_have_text("5")
+    for _ in ": b":
+        page.keyboard.press("Backspace")
+    page.keyboard.insert_text("订单")
+    page.keyboard.press("Control+f")
+    page.keyboard.type("pool")
+    expect(page.locator(".ace_search_counter")).to_contain_text("of 2")
+    page.locator("#check").click()
+    page.locator("#publish").click()
+    expect(page.locator("#text")).to_have_value("redis: 'old")
+    typed = "# pools\nredis: 'old'\npool:\n  size: 3\n  name: a订单"
+    assert registry.configuration.get("typed.yaml").text == typed
+
+
+def test_a_draft_outlives_its_tab_and_a_publish(
+    registry: ssgovern.blocking.Registry, open_page: Open
+) -> None:
+    """A closed tab's edit comes back; a line that both changed must be settled by hand."""
+    registry.configuration.publish("draft.txt", "a\nb\n")
+    first = open_page("/config/default/default/draft.txt")
+    first.locator("#edit").click()
+    first.wait_for_load_state()
+    first.locator("textarea[name=content]").fill("mine\nb\n")
+    page = first.context.new_page()
+    address = first.url
+    first.close()
+    registry.configuration.publish("draft.txt", "theirs\nb\nc\n")
+    page.goto(address)
+    content = page.locator("textarea[name=content]")
+    expect(content).to_have_value("mine\nb\n")
+    expect(page.locator("#draft")).to_contain_text("newer version")
+    page.locator("#check").click()
+    page.locator("#merge").click()
+    expect(page.locator("#review .fault")).to_contain_text("line 1: both edits")
+    assert content.input_value().endswith("=\ntheirs\n>>>>>>> published meanwhile\nb\nc\n")
+    content.fill("ours\nb\nc\n")
+    page.locator("#check").click()
+    page.locator("#publish").click()
+    expect(page.locator("#config-content")).to_contain_text("ours")
+    assert page.evaluate("localStorage.length") == 0
 
 
 @dataclass

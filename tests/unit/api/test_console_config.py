@@ -177,7 +177,7 @@ def test_a_group_is_exported_and_imported(site: Guarded) -> None:
     exported = site.ask("/config/export?ns=prod", headers=headers)
     assert exported.headers["content-type"] == "application/zip"
     assert "attachment" in exported.headers["content-disposition"]
-    assert 'id="importer"' in site.ask("/config/import?ns=prod", headers=headers).text
+    assert 'id="zip"' in site.ask("/config/import?ns=prod", headers=headers).text
     file = b64encode(exported.content).decode()
     review, do = "/review/config/import", "/do/config/import"
     assert (

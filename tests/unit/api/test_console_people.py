@@ -44,7 +44,7 @@ Entry = native_pb2.AuditEntry
         (
             Entry(way="console", action="post", target="/do/config/prod/g/a%2Fb.yaml/restore"),
             "Restore prod/g/a/b.yaml",
-            "恢复 prod/g/a/b.yaml",
+            "回滚 prod/g/a/b.yaml",
         ),
         (
             Entry(way="http", action="put", target="/api/v1/namespaces/prod/config/g/a.yaml"),

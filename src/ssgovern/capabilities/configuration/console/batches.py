@@ -1,4 +1,4 @@
-"""Previews and publishes many items at once, for the import and copy pages.
+"""Previews and publishes many items at once, for the pages of `transfer`.
 
 Invariant: exactly the previewed changes are published. If the source or the destination has changed
 since the preview, nothing is published.
@@ -17,6 +17,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
+from ssgovern.capabilities.configuration.console.searches import forget_survey, new_namespace_notice
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
@@ -24,13 +25,13 @@ from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import page_of_items
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
-_COMPARED_MAX = 20
+_COMPARED_MAX = limits.CONSOLE_PAGE
 """Maximum number of diffs shown; further changes are only listed."""
 
 
@@ -40,10 +41,12 @@ Form = Mapping[str, str]
 class Batch(NamedTuple):
     """Items to publish."""
 
-    items: Sequence[Unpacked]
+    items: Sequence[tuple[ServiceKey, Unpacked]]
+    """Each with its destination."""
     comment: str
     left_out: Sequence[TransferNote] = ()
     remarks: Sequence[TransferNote] = ()
+    deletes: bool = False
 
 
 class PreviewedChange(NamedTuple):
@@ -59,11 +62,7 @@ class PreviewedChange(NamedTuple):
 
 
 class Batches:
-    """Handles `/review/config/NAME` and `/do/config/NAME` for one source of items.
-
-    The form fields `ns` and `group` name the destination. Without `group`, each item keeps its
-    group.
-    """
+    """Handles `/review/config/NAME` and `/do/config/NAME` for one source of items."""
 
     def __init__(
         self, site: Site, name: str, source: Callable[[ConsoleCall, Form], Awaitable[Batch]]
@@ -76,38 +75,50 @@ class Batches:
 
     async def review(self, call: ConsoleCall) -> Response:
         """Return a preview of the changes, with the publish button."""
-        form = await _form(call)
-        batch = await self._source(call, form)
-        changes = await self._changes(call, form, batch.items)
+        form = await batch_form(call)
+        try:
+            batch = await self._source(call, form)
+            changes = await self._changes(call, batch)
+        except (InvalidArgumentError, LimitExceededError) as error:
+            if "hx-request" not in call.headers:
+                raise
+            # In place of the last preview, whose button must not stay.
+            return html(call.renderer.piece("config_alert", call.renderer.fault(error)))
         keys = {each.key for each in changes}
         stored = ItemsFor.request(self._site, call.scope)
         shown: list[PreviewedChange] = []
-        for each in changes:
+        for each in () if batch.deletes else changes:
             fault, compared = each.fault, None
             try:
                 if not keys & {_schema_of(each.key), each.key._replace(service=SCHEMA)}:
                     await stored.validate(each.key, _version(each.item))
             except InvalidArgumentError as error:
-                fault = error.message
+                fault = call.renderer.fault(error)
             if each.present and not each.is_secret and len(shown) < _COMPARED_MAX:
                 compared = await self._compare(stored, each)
             shown.append(each._replace(compared=compared, fault=fault))
+        shown = shown or changes
         is_wrong = any(each.fault for each in shown)
+        notice = ""
+        if changes and "ns" in form:
+            notice = await new_namespace_notice(self._site, call, changes[0].key.namespace)
         seen = "" if is_wrong else _fingerprint(changes)
-        return html(call.renderer.piece("config_batch", self._name, shown, batch, seen))
+        return html(call.renderer.piece("config_batch", self._name, shown, batch, seen, notice))
 
     async def act(self, call: ConsoleCall) -> Response:
         """Publish the previewed changes."""
-        form = await _form(call)
+        form = await batch_form(call)
         batch = await self._source(call, form)
-        changes = await self._changes(call, form, batch.items)
+        changes = await self._changes(call, batch)
         if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
             raise InvalidArgumentError(call.renderer.say("review_again"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
         stored = ItemsFor.request(self._site, call.scope)
         proposed = 0
         for done, each in enumerate(changes):
-            version = _version(each.item, batch.comment)
+            version = pb.ConfigVersion(deleted=True)
+            if not batch.deletes:
+                version = _version(each.item, batch.comment)
             # A new schema is normally checked against the present version of the item that it
             # describes. Skip that check (`force`) if this batch also replaces the item.
             force = each.key in schemas
@@ -122,42 +133,37 @@ class Batches:
                 told = call.renderer.say("batch_stopped", n=done, reason=reason)
                 return action_response(told, failed=True)
             call.queries.forget(of_versions(each.key))
+            forget_survey(call, stored)
             proposed += not answer.version.version
-        text_key = "did_config_batch_proposed" if proposed else "did_config_batch"
+        text_key = "did_config_deletions" if batch.deletes else "did_config_batch"
+        text_key += "_proposed" if proposed else ""
         say = call.renderer.say
         told = say(text_key, n=len(changes) - proposed, waiting=proposed)
         if batch.left_out:
             told = say("did_leave_out", told=told, n=len(batch.left_out))
         return action_response(told)
 
-    async def _changes(
-        self, call: ConsoleCall, form: Form, items: Sequence[Unpacked]
-    ) -> list[PreviewedChange]:
+    async def _changes(self, call: ConsoleCall, batch: Batch) -> list[PreviewedChange]:
         """Return the items that would change, schemas first.
 
         Raises unless the caller may read and publish all of them.
         """
-        namespace, into = (
-            form.get("ns", "").strip() or DEFAULT_NAMESPACE,
-            form.get("group", "").strip(),
-        )
         found: dict[ServiceKey, PreviewedChange] = {}
-        present: dict[str, dict[str, ConfigItem]] = {}
+        present: dict[tuple[str, str], dict[str, ConfigItem]] = {}
         keys: set[ServiceKey] = set()
         stored = ItemsFor.request(self._site, call.scope)
-        for each in sorted(items, key=lambda item: not item.name.endswith(SCHEMA)):
-            key = valid_key(namespace, into or each.group or DEFAULT_GROUP, each.name)
+        for key, each in sorted(batch.items, key=lambda item: not item[1].name.endswith(SCHEMA)):
             if key in keys:
                 twice = call.renderer.say("batch_twice", name=each.name, group=key.group)
                 raise InvalidArgumentError(twice, field="group")
             keys.add(key)
             for action in (READ, PUBLISH):
                 stored.check(action, key)
-            if key.group not in present:
-                present[key.group] = await readable_items(stored, namespace, key.group)
-            existing = present[key.group].get(each.name)
+            if key[:2] not in present:
+                present[key[:2]] = await readable_items(stored, key.namespace, key.group)
+            existing = present[key[:2]].get(each.name)
             item = each if existing is None else _completed(each, existing)
-            if existing is None or not _equals(item, existing):
+            if batch.deletes or existing is None or not _equals(item, existing):
                 found[key] = _shown(call, key, item, existing)
         return list(found.values())
 
@@ -181,7 +187,8 @@ async def readable_items(stored: ItemsFor, namespace: str, group: str) -> dict[s
         request.page_token = page.next_page_token
 
 
-async def _form(call: ConsoleCall) -> Form:
+async def batch_form(call: ConsoleCall) -> Form:
+    """Return the fields of a submitted form that are not empty."""
     form = await form_of(call, 10, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
     return {name: values[0] for name, values in form.items()}
 

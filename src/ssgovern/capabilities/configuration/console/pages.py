@@ -1,4 +1,4 @@
-"""The configuration pages: item list, versions, diffs and the editor.
+"""An item's pages: versions, diffs and the editor.
 
 Reads and writes go through `ItemsFor`. Invariants: the user reviews a diff against the
 current version before publishing an edit, and the edit is rejected if the item has changed since;
@@ -12,26 +12,32 @@ import re
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
+from urllib.parse import urlencode
 
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of, key_of
-from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id
+from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, key_of, query_of
+from ssgovern.api.http.console.rendering import Renderer, View
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.console.namespaces import with_items
+from ssgovern.capabilities.configuration.console import listing
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
     ItemQueries,
-    items_of,
     of_proposals,
     of_versions,
-    waiting_in,
+)
+from ssgovern.capabilities.configuration.console.searches import (
+    forget_survey,
+    items_by_namespace,
+    new_namespace_notice,
 )
 from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
+from ssgovern.capabilities.configuration.content.merging import marked_line, merge
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.capabilities.configuration.http.items import History, text_of
 from ssgovern.capabilities.configuration.items_for import (
@@ -43,9 +49,9 @@ from ssgovern.capabilities.configuration.items_for import (
 )
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
-from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import (
     InvalidArgumentError,
+    LimitExceededError,
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
@@ -58,17 +64,6 @@ _ASKER = "console"
 _COMMA = re.compile("[,，、]")
 
 
-class Listing(NamedTuple):
-    """The filter and cursor of the item list."""
-
-    ns: str
-    group: str
-    q: str
-    text: str
-    """Text to search for in the contents."""
-    after: str
-
-
 class Content(NamedTuple):
     """An item's content, truncated for display."""
 
@@ -79,15 +74,30 @@ class Content(NamedTuple):
     """The encoding detected for content that is not UTF-8 text; otherwise empty."""
 
 
+class Overtaken(NamedTuple):
+    """An edit merged with what was published while it was made."""
+
+    theirs: Diff
+    fields: dict[str, str]
+    """The merged values of the form's fields."""
+    conflicts: int
+
+
 def add(site: Site) -> None:
     """Add the pages to a console."""
     pages = ConfigPages(site)
     item = "/config/{namespace}/{group}/{service}"
-    site.page(
-        "/config",
-        Page("config", pages.items, pages.of_items, tab="config", service=_owner, namespaces="one"),
+    items = Page(
+        "config",
+        partial(listing.items, site),
+        listing.of_items,
+        wait_ms=limits.CONSOLE_TIMEOUT_MS,
+        tab="config",
+        service=listing.owner_of,
+        namespaces="any",
     )
-    site.namespaces.sources["config"] = partial(with_items, site)
+    site.page("/config", items)
+    site.namespaces.sources["config"] = partial(items_by_namespace, site)
     site.page(item, Page("config_item", pages.item, pages.of_item, menu="config"))
     site.on("GET", "/config/edit", pages.form)
     site.on("POST", f"/review{item}", pages.review)
@@ -100,53 +110,7 @@ class ConfigPages:
 
     def __init__(self, site: Site) -> None:
         self._site = site
-        self._access = site.access
         self._worker_queue = site.worker_queue
-
-    # --- the list --------------------------------------------------------------------------
-
-    async def items(self, call: ConsoleCall) -> View:
-        """Render one page of a group's item list."""
-        renderer, filters = call.renderer, listing_of(call)
-        if owner := _owner(call):
-            filters = filters._replace(q=f"@{owner.service}/")
-        stored = self._stored(call)
-        request = pb.ListConfigRequest(
-            namespace=filters.ns,
-            group=filters.group,
-            prefix=filters.q,
-            search=filters.text,
-            page_size=limits.CONSOLE_PAGE,
-            page_token=filters.after,
-        )
-        found = await items_of(call, stored, request)
-        view = View()
-        fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
-        lines = [] if isinstance(found, SsGovernError) else found.items
-        if _owner(call):
-            # Items in a capability's format, such as rules, have pages of their own.
-            lines = [each for each in lines if claim_on(each.name) is None]
-        following = None if isinstance(found, SsGovernError) else found.next_page_token
-        left_out = [] if isinstance(found, SsGovernError) else found.left_out
-        view.pieces["config-pager"] = renderer.piece("config_pager", filters, following, left_out)
-        view.pieces["config-empty"] = renderer.piece("emptiness", "config", not lines, fault)
-        rows = (
-            (
-                dom_id("c", filters.ns, filters.group, each.name),
-                renderer.piece(
-                    "config_row", ServiceKey(filters.ns, filters.group, each.name), each
-                ),
-            )
-            for each in lines
-        )
-        add_list(view, "config", rows)
-        waiting = await waiting_in(call, stored, filters.ns, filters.group)
-        view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
-        return view
-
-    def of_items(self, call: ConsoleCall) -> dict[str, object]:
-        """Return the extra template values of the list page."""
-        return {"filters": listing_of(call), "may_publish": self._may_edit_any(call)}
 
     # --- an item ---------------------------------------------------------------------------
 
@@ -181,7 +145,7 @@ class ConfigPages:
         by_number = {each.version: each for each in versions}
         shown = by_number.get(number) or by_number.get(found.present) or versions[0]
         view.pieces["config-facts"] = renderer.piece(
-            "config_facts", key, shown, found, may_publish, self._may_edit_any(call)
+            "config_facts", key, shown, found, may_publish, is_granted(call, PUBLISH)
         )
         view.pieces["config-trial"] = await self._trial(call, queries, found, may_publish)
         if against and against != shown.version:
@@ -239,15 +203,22 @@ class ConfigPages:
 
     async def form(self, call: ConsoleCall) -> Response:
         """Return the form that edits or creates an item."""
-        filters = listing_of(call)
-        key = valid_key(filters.ns, filters.group, call.query.get("item", "").strip())
+        ns, group, name = (call.query.get(each, "").strip() for each in ("ns", "group", "item"))
+        key = valid_key(ns or DEFAULT_NAMESPACE, group or DEFAULT_GROUP, name)
         self._check_edit(call, key)
         present = await self._present(call, key)
         text = text_of(present)
         if text is None:
             raise InvalidArgumentError(call.renderer.say("content_binary"), field="content")
+        notices = []
+        if not present.version:
+            notices.append(await new_namespace_notice(self._site, call, key.namespace))
+            notices.append(call.renderer.say("config_nacos_group") * (key.group == NACOS_GROUP))
         values: dict[str, object] = {
             "key": key,
+            "notices": list(filter(None, notices)),
+            "line": _number(call.query.get("line", "")),
+            "back": _back(call),
             "v": present,
             "text": text,
             "hint": call.query.get("hint", "")[:200],
@@ -258,25 +229,67 @@ class ConfigPages:
         return self._site.whole(call, "config_edit", "config", values)
 
     async def review(self, call: ConsoleCall) -> Response:
-        """Return the diff for a submitted form, with the publish button."""
+        """Return the diff for a submitted form, with the publish button, or `only` its fault."""
         key, renderer = key_of(call), call.renderer
         self._check_edit(call, key)
         form = await _form(call)
-        present, wanted = await self._present(call, key), _version_of(form)
-        fault = ""
-        try:
-            await self._stored(call).validate(key, wanted, secret=_secret_of(form))
-        except InvalidArgumentError as error:
-            fault = error.message
-        changed = None
+        if "only" in call.query:
+            return html(await self._fault(call, key, form))
+        present, began = await self._present(call, key), _number(_field(form, "version"))
+        if fault := await self._fault(call, key, form):
+            return html(fault)
+        wanted = _version_of(form)
+        changed = overtaken = None
         if not (present.secret or _secret_of(form)):
             changed = await self._compare(text_of(present) or "", wanted.content.decode())
-        began = _number(_field(form, "version"))
+        if present.version not in (0, began) and not present.secret:
+            overtaken = await self._merged(call, key, began, present, wanted)
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
-        seen = _fingerprint(wanted)
+        seen, back = _fingerprint(wanted), _back(call)
         return html(
-            renderer.piece("config_review", key, present, changed, fault, is_same, began, seen)
+            renderer.piece(
+                "config_review", key, present, changed, is_same, began, seen, overtaken, back
+            )
         )
+
+    async def _fault(
+        self, call: ConsoleCall, key: ServiceKey, form: Mapping[str, Sequence[str]]
+    ) -> str:
+        """Render why a form cannot be published, with the line if it is known; else nothing."""
+        renderer = call.renderer
+        try:
+            wanted = _version_of(form)
+            if line := marked_line(wanted.content.decode()):
+                return renderer.piece("config_alert", renderer.say("merge_open", n=line), line)
+            await self._stored(call).validate(key, wanted, secret=_secret_of(form))
+        except (InvalidArgumentError, LimitExceededError) as error:
+            place = (error.fields.get(each, 0) for each in ("line", "column"))
+            return renderer.piece("config_alert", renderer.fault(error), *place)
+        return ""
+
+    async def _merged(
+        self,
+        call: ConsoleCall,
+        key: ServiceKey,
+        began: int,
+        present: pb.ConfigVersion,
+        wanted: pb.ConfigVersion,
+    ) -> Overtaken | None:
+        """Merge an edit of version `began` with the present one; None if either is no text."""
+        try:
+            base = await self._stored(call).version(key, began) if began else pb.ConfigVersion()
+        except NotFoundError:
+            return None
+        if base.secret or text_of(present) is None:
+            return None
+        old, mine, theirs = map(_fields_of, (base, wanted, present))
+        fields = {name: theirs[name] for name in mine if mine[name] == old[name]}
+        fields["type"] = present.type if wanted.type == base.type else wanted.type
+        fields["content"], conflicts = await self._worker_queue.do(
+            _ASKER, merge, old["content"], mine["content"], theirs["content"]
+        )
+        fields["version"] = str(present.version)
+        return Overtaken(await self._compare(old["content"], theirs["content"]), fields, conflicts)
 
     async def act(self, call: ConsoleCall) -> Response:
         """Publish, restore or delete, or act on a trial."""
@@ -319,6 +332,7 @@ class ConfigPages:
             raise InvalidArgumentError(renderer.say("trial_everybody"), field="percent")
         answer = await stored.publish(key, wanted, if_version=at, secret=secret)
         call.queries.forget(of_versions(key))
+        forget_survey(call, stored)
         number = answer.version.version
         if not number:
             call.queries.forget(of_proposals(key.namespace, key.group))
@@ -337,6 +351,7 @@ class ConfigPages:
         answer = await self._stored(call).decide(key, number, approve=approve)
         call.queries.forget(of_versions(key))
         call.queries.forget(of_proposals(key.namespace, key.group))
+        forget_survey(call, self._stored(call))
         done = "did_config_publish" if approve else "did_config_refuse"
         return action_response(call.renderer.say(done, name=key.service, n=answer.version.version))
 
@@ -369,36 +384,19 @@ class ConfigPages:
         for action in (READ, PUBLISH):
             self._stored(call).check(action, key)
 
-    def _may_edit_any(self, call: ConsoleCall) -> bool:
-        if self._access is None or not self._access.enforced:
-            return True
-        who = call.who
-        return who is not None and PUBLISH in (*who.everywhere, *who.somewhere)
-
 
 # --- forms --------------------------------------------------------------------------------
 
 
-def _owner(call: ConsoleCall) -> ServiceKey | None:
-    """Return the service to whose own items the list is limited, if any."""
-    filters, service = listing_of(call), call.query.get("service", "")[: limits.NAME_CHARS_MAX]
-    return ServiceKey(filters.ns, filters.group, service) if service else None
+def _back(call: ConsoleCall) -> str:
+    """Return the query of the search to which the editor returns, if any."""
+    return urlencode(query_of(call.query.get("back", "")))
 
 
-def listing_of(call: ConsoleCall) -> Listing:
-    """Parse the item list's query."""
-    values = {
-        name: call.query.get(name, "").strip()[: limits.NAME_CHARS_MAX]
-        for name in ("ns", "group", "q", "text", "after")
-    }
-    ns, group = values["ns"] or DEFAULT_NAMESPACE, values["group"] or DEFAULT_GROUP
-    return Listing(
-        ns,
-        group,
-        values["q"],
-        values["text"][: config_limits.CONFIG_SEARCH_CHARS_MAX],
-        values["after"],
-    )
+def _fields_of(version: pb.ConfigVersion) -> dict[str, str]:
+    """Return a version as the values of the form's fields, apart from its type."""
+    labels = "".join(f"{name}={value}\n" for name, value in sorted(version.labels.items()))
+    return {"content": text_of(version) or "", "description": version.description, "labels": labels}
 
 
 async def _form(call: ConsoleCall) -> Mapping[str, Sequence[str]]:

@@ -13,7 +13,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.configuration.http import followers, items
-from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers, ConfigItems
+from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
 from ssgovern.capabilities.configuration.http.proposals import proposals_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import SsGovernError
@@ -40,16 +40,6 @@ async def waiting_in(
     cache_key = of_proposals(namespace, group, stored.reach(namespace))
     found = await call.queries.fetch(cache_key, partial(proposals_of, stored, namespace, group))
     return [] if isinstance(found, SsGovernError) else found
-
-
-async def items_of(
-    call: ConsoleCall, stored: ItemsFor, request: pb.ListConfigRequest
-) -> ConfigItems | SsGovernError:
-    """Return a page of the items of a group."""
-    # Users share a page only if their rights restrict its request in the same way.
-    stored.restrict(request)
-    ask = partial(items.page_of_items, stored.unrestricted(), request)
-    return await call.queries.fetch(("config", request.SerializeToString()), ask)
 
 
 class ItemQueries:

@@ -44,12 +44,103 @@ TEXTS: dict[str, tuple[str, str]] = {
         "The service's own items begin with {prefix}",
         "该服务自己的配置项以 {prefix} 开头",
     ),
-    "config_text": (
-        "Settings for your programs. Every change is a version; earlier ones can be restored.",
-        "程序运行所用的配置。每次更改都是一个版本，早先的版本可以恢复。",
+    "config_search": ("Search names: any part", "搜索名称（Data ID）的任意部分"),
+    "config_search_text": ("Search contents, e.g. a host", "搜索内容，如主机名"),
+    "config_every_group": ("All groups", "全部分组"),
+    "config_count": ("Items: {n}", "配置项：{n}"),
+    "config_found": ("Found {n} of {of}", "在 {of} 个中找到 {n} 个"),
+    "config_found_page": ("Found on this page: {n}", "本页找到 {n} 个"),
+    "config_search_all": ("Search all namespaces and groups", "在全部命名空间和分组中搜索"),
+    "config_search_on": (
+        "Nothing found so far. Next searches the remaining items.",
+        "目前没有找到。点击下一页继续搜索其余配置项。",
     ),
-    "config_search": ("Search items by name prefix", "搜索配置项：名称的开头"),
-    "config_search_text": ("Search in contents", "内容中的文本"),
+    "config_no_match": ("No item here matches", "此处没有匹配的配置项"),
+    "config_matches_elsewhere": (
+        "Found in other namespaces or groups: {n}",
+        "在其他命名空间或分组中找到 {n} 个",
+    ),
+    "config_none_here": ("No items here", "此处没有配置项"),
+    "config_elsewhere": ("There are items in:", "配置项位于："),
+    "config_upgrading": (
+        "Until all nodes are upgraded, this shows only {ns} / {group}, and names by their start.",
+        "所有节点升级完成之前，仅显示 {ns} / {group}，且只按名称开头搜索。",
+    ),
+    "config_any_namespace": (
+        "Namespace: choose one, or type a new name",
+        "命名空间：选择或输入新名称",
+    ),
+    "config_continue": ("Continue", "继续"),
+    "config_new_namespace": (
+        "The namespace {ns} does not exist yet: publishing creates it.",
+        "命名空间 {ns} 尚不存在：发布后将创建它。",
+    ),
+    "config_meant": (" Did you mean {ns}?", "你是指 {ns} 吗？"),
+    "config_nacos_group": (
+        "Nacos clients that ask for DEFAULT_GROUP read the group default, not this one.",
+        "请求 DEFAULT_GROUP 的 Nacos 客户端读取的是分组 default，而不是此分组。",
+    ),
+    "config_copy_all": ("Copy all to…", "全部复制到…"),
+    "copy_namespace_all": ("Copy all items of {ns}", "复制 {ns} 的全部配置项"),
+    "tick_all": ("Select all items on this page", "选择本页的全部配置项"),
+    "ticked_n": ("Selected: {n}", "已选择：{n}"),
+    "ticked_names": ("Selected items", "已选择的配置项"),
+    "ticked_copy": ("Copy to…", "复制到…"),
+    "ticked_replace": ("Replace text…", "替换文本…"),
+    "ticked_export": ("Export…", "导出…"),
+    "ticked_delete": ("Delete…", "删除…"),
+    "ticked_title_copy": ("Copy the selected items", "复制所选配置项"),
+    "ticked_title_replace": ("Replace text in the selected items", "在所选配置项中替换文本"),
+    "ticked_title_export": ("Export the selected items", "导出所选配置项"),
+    "ticked_title_delete": ("Delete the selected items", "删除所选配置项"),
+    "ticked_none": ("select items in the list first", "请先在列表中选择配置项"),
+    "ticked_too_many": (
+        "this is too much at once: select at most {n} items, or fewer if they are large",
+        "一次处理的内容过多：最多选择 {n} 个配置项，内容较大时请再减少",
+    ),
+    "export_one_namespace": (
+        "a zip file holds one namespace, but the selected items are in {names}",
+        "一个 zip 文件只能包含一个命名空间，而所选配置项位于 {names}",
+    ),
+    "replace_text": (
+        "Every occurrence is replaced, exactly as typed. Each changed item gets a new version.",
+        "按输入的原样替换所有出现之处。每个被更改的配置项都会生成新版本。",
+    ),
+    "replace_old": ("Replace", "查找"),
+    "replace_new": ("With", "替换为"),
+    "replace_what": ("enter a short text to replace", "请输入要替换的简短文本"),
+    "config_replaced": ("text replaced in the console", "在控制台替换文本"),
+    "done_config_replace": ("Replace text in configuration", "替换配置中的文本"),
+    "delete_text": (
+        "Programs keep the last value they have; new ones find none. Versions can be restored.",
+        "运行中的程序保留最后的值，新启动的程序将找不到它们。各版本仍保留，可以回滚。",
+    ),
+    "delete_n": ("Delete all ({n})", "全部删除（{n}）"),
+    "done_config_delete_ticked": ("Delete configuration", "删除配置"),
+    "did_config_deletions": ("Items deleted: {n}", "已删除的配置项：{n}"),
+    "did_config_deletions_proposed": (
+        "Items deleted: {n}; waiting for approval: {waiting}",
+        "已删除的配置项：{n}；等待批准：{waiting}",
+    ),
+    "batch_faulty": (
+        "Nothing can be published until these items are corrected or left out: {n}",
+        "以下 {n} 个配置项须先改正或去掉，才能发布",
+    ),
+    "merge_meanwhile": (
+        "{who} published version {n} while you were editing, with this change:",
+        "你开始编辑后，{who} 发布了版本 {n}，更改如下：",
+    ),
+    "merge": ("Merge it into my edit", "合并到我的编辑中"),
+    "merge_clean": ("The two edits change different lines.", "两次编辑更改的是不同的行。"),
+    "merge_conflicts": (
+        "Places that both edits change: {n}. The editor will show both texts there.",
+        "有 {n} 处双方都作了更改，编辑器会在这些位置同时显示两种文本。",
+    ),
+    "merge_not": ("Or overwrite version {n}", "或覆盖版本 {n}"),
+    "merge_open": (
+        "line {n}: both edits changed this; keep one text, and delete the three lines of markers",
+        "第 {n} 行：双方都更改了此处；请保留一种文本，并删除三行标记",
+    ),
     "followers": ("Programs", "使用方"),
     "followers_none": ("No running program follows this item.", "没有运行中的程序订阅此配置项。"),
     "followers_using": ("{n} on version {version}", "{n} 个使用版本 {version}"),
@@ -75,14 +166,14 @@ TEXTS: dict[str, tuple[str, str]] = {
         "已中止；此前已发布的配置项：{n}。{reason}",
     ),
     "batch_twice": (
-        "{name} would go into the group {group} twice: keep the groups of the file",
-        "{name} 将两次写入分组 {group}：请保留文件中的分组",
+        "{name} would go into the group {group} twice: keep the groups, or leave one out",
+        "两个配置项都将成为分组 {group} 中的 {name}：请保留各自的分组，或去掉其中一个",
     ),
     "done_purge_config": ("Purge old versions of {name}", "清除 {name} 的旧版本"),
     "done_config_purge": ("Purge old versions of {service}", "清除 {service} 的旧版本"),
     "config_not_searched": (
-        "Not searched, because secret or not UTF-8: {names}",
-        "未搜索（密文或非 UTF-8）：{names}",
+        "Not searched, because secret or not UTF-8 ({n}):",
+        "未搜索（密文或非 UTF-8，{n} 个）：",
     ),
     "config_import": ("Import a zip", "导入 zip"),
     "config_imported": ("imported in the console", "在控制台导入"),
@@ -125,6 +216,18 @@ TEXTS: dict[str, tuple[str, str]] = {
         ),
     ),
     "zip_file": ("Zip file, up to {size}", "zip 文件，最大 {size}"),
+    "zip_namespace": (
+        "Namespace: default for Nacos's public, otherwise Nacos's namespace ID",
+        "命名空间：Nacos 的 public 对应 default，其他填 Nacos 的命名空间 ID",
+    ),
+    "zip_keep_groups": (
+        "Keep the name DEFAULT_GROUP; Nacos clients will not find these items",
+        "保留分组名 DEFAULT_GROUP；Nacos 客户端将读不到这些配置项",
+    ),
+    "zip_twice": (
+        "DEFAULT_GROUP and default become one group, and both have {names}: remove one of each",
+        "DEFAULT_GROUP 与 default 将合为一个分组，而两者都有 {names}：请各去掉其中一个",
+    ),
     "zip_group": ("Into this group", "导入到此分组"),
     "zip_group_hint": ("as in the file", "以文件为准"),
     "zip_env": ("Apollo environment", "Apollo 的环境"),
@@ -144,12 +247,12 @@ TEXTS: dict[str, tuple[str, str]] = {
     "config_none": ("No items", "没有配置项"),
     "config_none_text": (
         (
-            "No matching items in this namespace and group. Create one with the form below, or "
-            "from a shell: ss-govern config publish FILE"
+            "Items are settings for your programs, with a version for every change. Create one or"
+            " import a Nacos or Apollo export above, or run: ss-govern config publish FILE"
         ),
         (
-            "该命名空间和分组中没有符合条件的配置项。可用下面的表单新建，或在终端执行："
-            "ss-govern config publish FILE"
+            "配置项是程序运行所用的配置，每次更改都是一个版本。可在上方新建，或导入 Nacos、Apollo "
+            "的导出文件，也可在终端执行：ss-govern config publish FILE"
         ),
     ),
     "config_first": ("First page", "第一页"),
@@ -174,35 +277,35 @@ TEXTS: dict[str, tuple[str, str]] = {
     "history_with": ("with", "与"),
     "no_line_end": ("no newline at end", "行尾无换行"),
     "edit": ("Edit", "编辑"),
-    "restore": ("Restore", "恢复"),
+    "restore": ("Restore", "回滚"),
     "delete": ("Delete", "删除"),
     "difference": ("Difference", "差异"),
     "difference_old": ("Before", "更改前"),
     "difference_new": ("After", "更改后"),
     "present": ("present", "当前"),
-    "on_trial": ("on trial", "试用中"),
-    "trial_n": ("Version {n} is on trial", "版本 {n} 正在试用"),
+    "on_trial": ("on trial", "灰度中"),
+    "trial_n": ("Version {n} is on trial", "版本 {n} 正在灰度"),
     "trial_text": (
         (
             "On trial with {who}; the others have version {present}. To edit the item, promote or"
             " abandon this version first."
         ),
-        "试用范围：{who}；其余程序使用版本 {present}。要编辑该配置项，请先推广或放弃此版本。",
+        "灰度范围：{who}；其余程序使用版本 {present}。要编辑该配置项，请先全量发布或放弃此版本。",
     ),
-    "trial_with": ("on trial with {who}", "试用范围：{who}"),
+    "trial_with": ("on trial with {who}", "灰度范围：{who}"),
     "trial_first": (
         (
             "Version {n} of {name} is on trial with some programs. Promote or abandon it on the "
             "page of the item, then edit."
         ),
-        "{name} 的版本 {n} 正在部分程序中试用。请先在配置项页面推广或放弃它，再编辑。",
+        "{name} 的版本 {n} 正在部分程序中灰度。请先在配置项页面全量发布或放弃它，再编辑。",
     ),
-    "trial_ends": ("This ends the trial.", "试用随之结束。"),
+    "trial_ends": ("This ends the trial.", "灰度随之结束。"),
     "trial_everybody": (
         "that would be every program: choose fewer, or publish to all",
         "这将是全部程序：请缩小范围，或发布到全部程序",
     ),
-    "promote": ("Promote", "推广"),
+    "promote": ("Promote", "全量发布"),
     "abandon": ("Abandon", "放弃"),
     "promote_ask": (
         "Publish version {n} of {name} to all programs?",
@@ -210,16 +313,16 @@ TEXTS: dict[str, tuple[str, str]] = {
     ),
     "abandon_ask": (
         "End the trial? Programs that run with version {n} of {name} go back to version {present}.",
-        "结束试用？使用 {name} 版本 {n} 的程序将回到版本 {present}。",
+        "结束灰度？使用 {name} 版本 {n} 的程序将回到版本 {present}。",
     ),
-    "promoted_n": ("promoted version {n}", "推广版本 {n}"),
+    "promoted_n": ("promoted version {n}", "全量发布版本 {n}"),
     "abandoned_n": ("abandoned version {n}", "放弃版本 {n}"),
     "share": ("Share in %", "比例（%）"),
     "share_change": ("Change the share", "更改比例"),
     "share_wrong": ("a share is a whole number from 1 to 100", "比例是 1 到 100 的整数"),
     "publish_to": ("Publish to", "发布到"),
     "publish_all": ("all programs", "全部程序"),
-    "publish_some": ("some first, on trial", "先在部分程序中试用"),
+    "publish_some": ("some first, on trial", "先在部分程序中灰度"),
     "to_all": ("all programs", "全部程序"),
     "to_share": ("{n} % of the programs", "{n}% 的程序"),
     "to_zones": (" in zone {names}", "，可用区 {names}"),
@@ -231,7 +334,7 @@ TEXTS: dict[str, tuple[str, str]] = {
     "names_hint": ("any, or: web-1, web-2", "不限，或：web-1, web-2"),
     "version_n": ("Version {n}", "版本 {n}"),
     "version_deleted": ("deleted with version {n}", "已在版本 {n} 删除"),
-    "version_restores": ("version {n} again", "恢复自版本 {n}"),
+    "version_restores": ("version {n} again", "回滚到版本 {n}"),
     "difference_of": ("From version {old} to version {new}", "从版本 {old} 到版本 {new}"),
     "difference_none": ("The contents are the same.", "内容相同。"),
     "difference_more": ("{n} more lines", "还有 {n} 行"),
@@ -253,7 +356,7 @@ TEXTS: dict[str, tuple[str, str]] = {
             "Delete {name}? Programs keep the last value they have; new ones find none. Versions "
             "stay and can be restored."
         ),
-        "删除 {name}？运行中的程序保留最后的值，新启动的程序将找不到它。各版本仍保留，可以恢复。",
+        "删除 {name}？运行中的程序保留最后的值，新启动的程序将找不到它。各版本仍保留，可以回滚。",
     ),
     "review": ("Check and show the difference", "检查并显示差异"),
     "publish": ("Publish", "发布"),
@@ -263,19 +366,19 @@ TEXTS: dict[str, tuple[str, str]] = {
             "{who} published version {n} while you were editing. The diff is against that "
             "version: lines shown as removed are missing from your text."
         ),
-        "您开始编辑后，{who} 发布了版本 {n}。差异以该版本为准：其中被删除的内容不在您的文本中。",
+        "你开始编辑后，{who} 发布了版本 {n}。差异以该版本为准：其中被删除的内容不在你的文本中。",
     ),
     "review_deleted": (
         "The item was deleted while you were editing. Publishing recreates it.",
-        "您开始编辑后，该配置项已被删除。发布将重新创建它。",
+        "你开始编辑后，该配置项已被删除。发布将重新创建它。",
     ),
     "review_again": (
         "the text was changed after the difference was shown: review it again",
         "显示差异后文本又有更改：请重新查看差异",
     ),
     "proposals": ("Awaiting approval", "等待批准"),
-    "proposal_n": ("Proposal {n}", "提议 {n}"),
-    "proposal_by": ("by {who}", "提议者：{who}"),
+    "proposal_n": ("Proposal {n}", "变更申请 {n}"),
+    "proposal_by": ("by {who}", "申请人：{who}"),
     "proposal_delete": ("deletes the item", "删除该配置项"),
     "proposal_new": ("Not published yet.", "尚未发布。"),
     "approved_by": ("approved by {who}", "批准者：{who}"),
@@ -286,12 +389,12 @@ TEXTS: dict[str, tuple[str, str]] = {
         "Publish this version of {name}? Subscribed programs apply it immediately.",
         "发布 {name} 的这个版本？关注它的程序会立即使用。",
     ),
-    "refuse_ask": ("Discard this proposal for {name}?", "放弃对 {name} 的这个提议？"),
+    "refuse_ask": ("Discard this proposal for {name}?", "放弃对 {name} 的这个变更申请？"),
     "did_config_propose": (
         "Proposed: somebody else has to approve {name}",
-        "已提议：{name} 须由他人批准",
+        "已提交变更申请：{name} 须由他人批准",
     ),
-    "did_config_refuse": ("The proposal for {name} is refused", "对 {name} 的提议已拒绝"),
+    "did_config_refuse": ("The proposal for {name} is refused", "对 {name} 的变更申请已拒绝"),
     "secret_item": ("secret", "密文"),
     "secret_hidden": (
         "The content is secret. Viewing it is recorded in the audit log.",
@@ -318,18 +421,18 @@ TEXTS: dict[str, tuple[str, str]] = {
     "did_config_publish": ("{name} is at version {n}", "{name} 已是版本 {n}"),
     "did_config_trial": (
         "Version {n} of {name} is on trial with {who}",
-        "{name} 的版本 {n} 正在试用，范围：{who}",
+        "{name} 的版本 {n} 正在灰度，范围：{who}",
     ),
     "did_config_delete": ("{name} is deleted", "{name} 已删除"),
     "done_config_publish": ("Publish {service}", "发布 {service}"),
-    "done_config_restore": ("Restore {service}", "恢复 {service}"),
-    "done_config_promote": ("Promote the trial of {service}", "推广 {service} 的试用版本"),
-    "done_config_abandon": ("Abandon the trial of {service}", "放弃 {service} 的试用版本"),
-    "done_config_share": ("Change the share of {service} on trial", "更改 {service} 的试用比例"),
+    "done_config_restore": ("Restore {service}", "回滚 {service}"),
+    "done_config_promote": ("Promote the trial of {service}", "全量发布 {service} 的灰度版本"),
+    "done_config_abandon": ("Abandon the trial of {service}", "放弃 {service} 的灰度版本"),
+    "done_config_share": ("Change the share of {service} on trial", "更改 {service} 的灰度比例"),
     "done_config_approve": ("Approve a change of {service}", "批准 {service} 的更改"),
     "done_config_refuse": ("Refuse a change of {service}", "拒绝 {service} 的更改"),
     "done_config_decide": ("Decide on a change of {service}", "决定 {service} 的更改"),
-    "done_propose_config": ("Propose {name}", "提议 {name}"),
+    "done_propose_config": ("Propose {name}", "申请变更 {name}"),
     "done_approve_config": ("Approve a change of {name}", "批准 {name} 的更改"),
     "done_refuse_config": ("Refuse a change of {name}", "拒绝 {name} 的更改"),
     "done_config_reveal": ("Show the secret {service}", "查看密文 {service}"),

@@ -1,4 +1,4 @@
-"""Export, import and copy of items in the console.
+"""Export, import, copy, replacement and deletion of many items in the console.
 
 The `zips` module knows the archive layouts, and `batches` previews and publishes. Invariants:
 archives are unpacked outside the event loop; the items held in memory are limited; secret items are
@@ -10,13 +10,23 @@ from __future__ import annotations
 import io
 from base64 import b64decode
 from collections.abc import Iterable, Mapping
+from functools import partial
 
 from starlette.responses import Response
 
 from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import Site
+from ssgovern.api.http.console.namespaces import ALL, has_right_in
+from ssgovern.api.http.console.site import Site, html
 from ssgovern.capabilities.configuration import limits
-from ssgovern.capabilities.configuration.console.batches import Batch, Batches, Form, readable_items
+from ssgovern.capabilities.configuration.console.batches import (
+    Batch,
+    Batches,
+    Form,
+    batch_form,
+    readable_items,
+)
+from ssgovern.capabilities.configuration.console.ticked import Versions, read_ticked
+from ssgovern.capabilities.configuration.content.layouts import PUBLIC
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (
     ArchiveOptions,
@@ -26,10 +36,10 @@ from ssgovern.capabilities.configuration.content.zips import (
     write_archive,
 )
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
-from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -39,29 +49,53 @@ _Listed = tuple[str, ConfigItem]
 
 
 class Transfers:
-    """Request handlers for the export, import and copy pages."""
+    """Request handlers for the pages that act on many items."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
         site.on("GET", "/config/export", self.export)
         site.on("GET", "/config/exporting", self.export_page)
-        site.on("GET", "/config/import", self.import_form)
-        site.on("GET", "/config/copy", self.copy_form)
+        site.on("POST", "/review/config/export", self.export_ticked)
+        for name in ("new", "import", "copy", "ticked"):
+            site.on("GET", f"/config/{name}", partial(self.form, name))
         Batches(site, "import", self._imported)
         Batches(site, "copy", self._copied)
+        Batches(site, "replace", self._replaced)
+        Batches(site, "delete", self._deleted)
+
+    async def form(self, name: str, call: ConsoleCall) -> Response:
+        """Return the page `config_NAME`, whose form may ask for a namespace."""
+        chosen, query = await self._site.namespaces.chosen(call), call.query
+        is_default = chosen.is_all and has_right_in(call.who, DEFAULT_NAMESPACE, PUBLISH)
+        values: dict[str, object] = {
+            "ns": DEFAULT_NAMESPACE if is_default else chosen.name,
+            "group": query.get("group", "").strip(ALL) or DEFAULT_GROUP,
+            "all_groups": query.get("group") == ALL,
+            "item": query.get("item", ""),
+            "action": query.get("action", ""),
+            "text": query.get("text", "")[: limits.CONFIG_SEARCH_CHARS_MAX],
+            "namespaces": await self._site.namespaces.listed(call),
+            "file_max": limits.CONFIG_CONSOLE_FILE_BYTES_MAX,
+        }
+        return self._site.whole(call, f"config_{name}", "config", values)
+
+    # --- exporting -------------------------------------------------------------------------
 
     async def export_page(self, call: ConsoleCall) -> Response:
         """Return a page that shows what an export includes and leaves out."""
         namespace, group = _place(call.query)
+        if namespace == ALL:
+            namespace = (await self._site.namespaces.chosen(call)).name
         chosen, left_out = await self._exported(call, namespace, group)
         values: dict[str, object] = {
             "ns": namespace,
-            "group": call.query.get("group") or DEFAULT_GROUP,
+            "group": call.query.get("group", "").strip(ALL) or DEFAULT_GROUP,
             "all_groups": group is None,
             "items": len(chosen),
             "groups": len({each for each, _ in chosen}),
             "left_out": left_out,
             "too_long": _is_too_long(chosen),
+            "namespaces": await self._site.namespaces.listed(call, "config"),
         }
         return self._site.whole(call, "config_export", "config", values)
 
@@ -72,80 +106,27 @@ class Transfers:
         if _is_too_long(chosen):
             limit = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
             raise LimitExceededError(call.renderer.say("zip_too_long"), limit=limit)
-        file = io.BytesIO()
-        with write_archive(file) as add:
-            for of, each in chosen:
-                add(of, each.name, version_from_wire(await self._read(call, namespace, of, each)))
-        headers = {"content-disposition": 'attachment; filename="ss-govern-config.zip"'}
-        return Response(file.getvalue(), media_type="application/zip", headers=headers)
+        return _zip_of(await self._read(call, namespace, chosen))
 
-    async def import_form(self, call: ConsoleCall) -> Response:
-        """Return the upload form."""
-        namespace = call.query.get("ns") or DEFAULT_NAMESPACE
-        values: dict[str, object] = {
-            "ns": namespace,
-            "file_max": limits.CONFIG_CONSOLE_FILE_BYTES_MAX,
+    async def export_ticked(self, call: ConsoleCall) -> Response:
+        """Return what an export of the ticked items includes, or with `download` the zip file."""
+        form = await batch_form(call)
+        versions, on_trial, gone = await read_ticked(call, self._stored(call), form)
+        if len(namespaces := sorted({key.namespace for key in versions})) > 1:
+            reason = call.renderer.say("export_one_namespace", names=", ".join(namespaces))
+            raise InvalidArgumentError(reason, field="ticked")
+        choice = ExportChoice()
+        chosen = {
+            key: each
+            for key, each in versions.items()
+            if choice.accept(key.group, key.service, secret=each.secret, trial=key in on_trial)
         }
-        return self._site.whole(call, "config_import", "config", values)
-
-    async def copy_form(self, call: ConsoleCall) -> Response:
-        """Return the form that copies an item or a group."""
-        values: dict[str, object] = {
-            "ns": call.query.get("ns") or DEFAULT_NAMESPACE,
-            "group": call.query.get("group") or DEFAULT_GROUP,
-            "item": call.query.get("item", ""),
-        }
-        return self._site.whole(call, "config_copy", "config", values)
-
-    async def _imported(self, call: ConsoleCall, form: Form) -> Batch:
-        try:
-            raw = b64decode(form.get("file", ""), validate=True)
-        except ValueError:
-            raw = b""
-        if not raw:
-            raise InvalidArgumentError(call.renderer.say("zip_missing"), field="file")
-        most = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
-        options = ArchiveOptions(
-            environment=form.get("env", "").strip(), folder=form.get("folder", "").strip()
+        if "download" in form:
+            return _zip_of(chosen)
+        groups = len({key.group for key in chosen})
+        return html(
+            call.renderer.piece("config_ticked_export", len(chosen), groups, gone + choice.left_out)
         )
-        items, left_out, remarks = await self._site.worker_queue.do(
-            _ASKER, unpack_all, raw, options, most
-        )
-        return Batch(items, call.renderer.say("config_imported"), left_out, remarks)
-
-    async def _copied(self, call: ConsoleCall, form: Form) -> Batch:
-        say = call.renderer.say
-        namespace, group, name, to_namespace, to_group = (
-            form.get(field, "").strip()
-            for field in ("from_ns", "from_group", "item", "ns", "group")
-        )
-        all_groups = bool(form.get("all_groups"))
-        if not to_namespace or (to_namespace == namespace and to_group in ("", group)):
-            raise InvalidArgumentError(say("copy_elsewhere"), field="ns")
-        if all_groups and to_group:
-            raise InvalidArgumentError(say("copy_keeps_groups"), field="group")
-        place = namespace if all_groups else f"{namespace}/{group}"
-        items = await self._listed(call, namespace, None if all_groups else group)
-        chosen = [(of, each) for of, each in items if name in ("", each.name)]
-        if not chosen:
-            raise NotFoundError(say("copy_nothing", place=f"{place}/{name}"))
-        plain = [(of, each) for of, each in chosen if not each.secret]
-        limit = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
-        if len(plain) > limit or _is_too_long(plain):
-            raise LimitExceededError(say("copy_too_long"), limit=limit)
-        copies = []
-        for of, each in plain:
-            found = await self._read(call, namespace, of, each)
-            labels = dict(sorted(found.labels.items()))
-            copies.append(
-                Unpacked(of, each.name, found.type, found.description, labels, found.content)
-            )
-        left_out = [
-            TransferNote(f"{of}/{each.name}", "secret" if each.secret else "trial")
-            for of, each in chosen
-            if each.secret or each.trial
-        ]
-        return Batch(copies, say("config_copied", place=place), left_out)
 
     async def _exported(
         self, call: ConsoleCall, namespace: str, group: str | None
@@ -158,9 +139,111 @@ class Transfers:
         ]
         return chosen, choice.left_out
 
+    # --- sources of batches ----------------------------------------------------------------
+
+    async def _imported(self, call: ConsoleCall, form: Form) -> Batch:
+        say = call.renderer.say
+        try:
+            raw = b64decode(form.get("file", ""), validate=True)
+        except ValueError:
+            raw = b""
+        if not raw:
+            raise InvalidArgumentError(say("zip_missing"), field="file")
+        namespace, group, environment, folder = (
+            form.get(name, "").strip() for name in ("ns", "group", "env", "folder")
+        )
+        for_nacos = not (group or form.get("keep_groups"))
+        options = ArchiveOptions(environment=environment, folder=folder, for_nacos=for_nacos)
+        try:
+            items, left_out, remarks = await self._site.worker_queue.do(
+                _ASKER, unpack_all, raw, options, limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
+            )
+        except InvalidArgumentError as error:
+            if "twice" not in error.fields:
+                raise
+            reason = say("zip_twice", names=error.fields["twice"])
+            raise InvalidArgumentError(reason, field="file") from error
+        if namespace == PUBLIC:
+            remarks.append(TransferNote(PUBLIC, "nacos_namespace"))
+        placed = _placed(items, namespace or DEFAULT_NAMESPACE, group)
+        return Batch(placed, say("config_imported"), left_out, remarks)
+
+    async def _copied(self, call: ConsoleCall, form: Form) -> Batch:
+        say = call.renderer.say
+        to_namespace, to_group = (form.get(name, "").strip() for name in ("ns", "group"))
+        if "from_ns" in form:
+            versions, left_out, place = await self._of_place(call, form, to_group)
+        else:
+            versions, on_trial, left_out = await read_ticked(call, self._stored(call), form)
+            left_out += [TransferNote("/".join(key), "trial") for key in on_trial]
+            versions = _without_secrets(versions, left_out)
+            place = ", ".join(sorted({"/".join(key[:2]) for key in versions}))[:200]
+        if not to_namespace or any(
+            key[:2] == (to_namespace, to_group or key.group) for key in versions
+        ):
+            raise InvalidArgumentError(say("copy_elsewhere"), field="ns")
+        copies = _placed(map(_unpacked, versions, versions.values()), to_namespace, to_group)
+        return Batch(copies, say("config_copied", place=place), left_out)
+
+    async def _of_place(
+        self, call: ConsoleCall, form: Form, to_group: str
+    ) -> tuple[Versions, list[TransferNote], str]:
+        """Return the item, group or namespace to copy, what is left out, and the source's name."""
+        say = call.renderer.say
+        namespace, group, name = (
+            form.get(field, "").strip() for field in ("from_ns", "from_group", "item")
+        )
+        all_groups = bool(form.get("all_groups"))
+        if all_groups and to_group:
+            raise InvalidArgumentError(say("copy_keeps_groups"), field="group")
+        place = namespace if all_groups else f"{namespace}/{group}"
+        items = await self._listed(call, namespace, None if all_groups else group)
+        chosen = [(of, each) for of, each in items if name in ("", each.name)]
+        if not chosen:
+            raise NotFoundError(say("copy_nothing", place=f"{place}/{name}"))
+        plain = [(of, each) for of, each in chosen if not each.secret]
+        limit = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
+        if len(plain) > limit or _is_too_long(plain):
+            raise LimitExceededError(say("copy_too_long"), limit=limit)
+        left_out = [
+            TransferNote(f"{of}/{each.name}", "secret" if each.secret else "trial")
+            for of, each in chosen
+            if each.secret or each.trial
+        ]
+        return await self._read(call, namespace, plain), left_out, place
+
+    async def _replaced(self, call: ConsoleCall, form: Form) -> Batch:
+        say = call.renderer.say
+        old, new = (form.get(name, "").encode() for name in ("old", "new"))
+        if not old or max(len(old), len(new)) > limits.CONFIG_COMMENT_BYTES_MAX:
+            raise InvalidArgumentError(say("replace_what"), field="old")
+        versions, _, left_out = await read_ticked(call, self._stored(call), form)
+        items: list[tuple[ServiceKey, Unpacked]] = []
+        room_bytes = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
+        for key, each in versions.items():
+            if not (count := each.content.count(old)):
+                kind = "not_replaced" if each.secret else "no_match"
+                left_out.append(TransferNote("/".join(key), kind))
+                continue
+            room_bytes -= len(each.content) + count * (len(new) - len(old))
+            if room_bytes < 0:
+                most = limits.CONFIG_CONSOLE_ZIP_FILES_MAX
+                raise LimitExceededError(say("ticked_too_many", n=most), limit=most)
+            items.append(
+                (key, _unpacked(key, each)._replace(content=each.content.replace(old, new)))
+            )
+        return Batch(items, form.get("comment", "").strip() or say("config_replaced"), left_out)
+
+    async def _deleted(self, call: ConsoleCall, form: Form) -> Batch:
+        versions, _, gone = await read_ticked(call, self._stored(call), form)
+        items = [(key, _unpacked(key, each)) for key, each in versions.items()]
+        return Batch(items, "", gone, deletes=True)
+
+    # --- reading ---------------------------------------------------------------------------
+
     async def _listed(self, call: ConsoleCall, namespace: str, group: str | None) -> list[_Listed]:
         """Return the items that the caller may read in a group, or in all groups for None."""
-        stored = ItemsFor.request(self._site, call.scope)
+        stored = self._stored(call)
         groups = (
             await (await stored.configuration(namespace)).groups() if group is None else [group]
         )
@@ -170,17 +253,47 @@ class Transfers:
             for each in (await readable_items(stored, namespace, of)).values()
         ]
 
-    async def _read(
-        self, call: ConsoleCall, namespace: str, group: str, item: ConfigItem
-    ) -> pb.ConfigVersion:
-        key = ServiceKey(namespace, group, item.name)
-        return await ItemsFor.request(self._site, call.scope).version(key, item.version)
+    async def _read(self, call: ConsoleCall, namespace: str, items: Iterable[_Listed]) -> Versions:
+        numbers = {ServiceKey(namespace, of, each.name): each.version for of, each in items}
+        return {key: await self._stored(call).version(key, n) for key, n in numbers.items()}
+
+    def _stored(self, call: ConsoleCall) -> ItemsFor:
+        return ItemsFor.request(self._site, call.scope)
 
 
 def _place(query: Mapping[str, str]) -> tuple[str, str | None]:
     """Return the namespace and the group to export; None stands for all groups."""
-    group = None if query.get("all_groups") else query.get("group") or DEFAULT_GROUP
-    return query.get("ns") or DEFAULT_NAMESPACE, group
+    group = query.get("group") or DEFAULT_GROUP
+    is_all = query.get("all_groups") or group == ALL
+    return query.get("ns") or DEFAULT_NAMESPACE, None if is_all else group
+
+
+def _placed(
+    items: Iterable[Unpacked], namespace: str, group: str
+) -> list[tuple[ServiceKey, Unpacked]]:
+    """Return items with their destinations. Without `group`, each keeps its own."""
+    return [(valid_key(namespace, group or e.group or DEFAULT_GROUP, e.name), e) for e in items]
+
+
+def _unpacked(key: ServiceKey, version: pb.ConfigVersion) -> Unpacked:
+    labels = dict(sorted(version.labels.items()))
+    return Unpacked(
+        key.group, key.service, version.type, version.description, labels, version.content
+    )
+
+
+def _without_secrets(versions: Versions, left_out: list[TransferNote]) -> Versions:
+    left_out += [TransferNote("/".join(key), "secret") for key in versions if versions[key].secret]
+    return {key: each for key, each in versions.items() if not each.secret}
+
+
+def _zip_of(versions: Versions) -> Response:
+    file = io.BytesIO()
+    with write_archive(file) as add:
+        for key, each in versions.items():
+            add(key.group, key.service, version_from_wire(each))
+    headers = {"content-disposition": 'attachment; filename="ss-govern-config.zip"'}
+    return Response(file.getvalue(), media_type="application/zip", headers=headers)
 
 
 def _is_too_long(items: Iterable[_Listed]) -> bool:

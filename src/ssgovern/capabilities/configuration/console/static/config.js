@@ -1,0 +1,72 @@
+// The list of items: the picked group, and the ticked items. Ticks last across searches and pages of one tab.
+(() => {
+  "use strict";
+  const TICKED = "ssgovern-ticked", LIST = "ssgovern-item-list";
+  const byId = (id) => document.getElementById(id);
+  const ticked = new Set((sessionStorage.getItem(TICKED) ?? "").split(" ").filter(Boolean));
+  const save = () => sessionStorage.setItem(TICKED, [...ticked].join(" "));
+  const boxes = () => [...document.querySelectorAll("[data-tick]")];
+
+  function show() {
+    const bar = byId("ticked"), all = document.querySelector("[data-tick-all]");
+    for (const box of boxes()) box.checked = ticked.has(box.dataset.tick);
+    const here = boxes().filter((box) => box.checked).length;
+    all.checked = here > 0 && here === boxes().length;
+    all.indeterminate = here > 0 && !all.checked;
+    bar.hidden = ticked.size === 0;
+    const count = bar.querySelector("[data-count]");
+    count.textContent = count.dataset.count.replace("{n}", ticked.size);
+  }
+  if (byId("ticked")) {
+    document.addEventListener("change", (e) => {
+      const { tick, tickAll } = e.target.dataset, { form } = e.target;
+      if (e.target.id === "group") {
+        const value = [form.elements.ns.value, e.target.value].map(encodeURIComponent).join("/");
+        document.cookie = `ssgovern-config-group=${value}; path=/; samesite=lax`;
+        form.requestSubmit();
+      }
+      if (tick === undefined && tickAll === undefined) return;
+      for (const box of tick ? [e.target] : boxes()) ticked[e.target.checked ? "add" : "delete"](box.dataset.tick);
+      save();
+      show();
+    });
+    document.addEventListener("click", (e) => {
+      if (e.target.closest("#ticked a")) sessionStorage.setItem(LIST, location.pathname + location.search);
+      if (e.target.closest("[data-untick]")) { ticked.clear(); save(); show(); }
+    });
+    for (const name of ["htmx:afterSettle", "ssgovern:updated"]) document.addEventListener(name, show);
+    show();
+    return;
+  }
+
+  // --- the page of an action on the ticked items
+  const form = byId("editor"), list = sessionStorage.getItem(LIST) ?? "/config";
+  if (!form?.elements.ticked) return;
+  form.elements.ticked.value = [...ticked].join(" ");
+  form.querySelector("[data-back]").href = list;
+  for (const each of [...ticked].sort()) {
+    const item = document.createElement("li");
+    item.textContent = each.split("/").map(decodeURIComponent).join(" / ");
+    byId("ticked-names")?.append(item);
+  }
+  document.addEventListener("htmx:afterSwap", () => {
+    const button = byId("publish");
+    if (button && !form.elements.ns) button.dataset.then = list;
+  });
+  document.addEventListener("ssgovern:done", () => { ticked.clear(); save(); });
+  // A link cannot name hundreds of items, and a plain form cannot send the console's headers.
+  form.addEventListener("click", async (e) => {
+    if (e.target.id !== "download") return;
+    const body = new URLSearchParams({ ticked: form.elements.ticked.value, download: "yes" });
+    const headers = JSON.parse(document.body.getAttribute("hx-headers"));
+    const answer = await fetch(form.action, { method: "POST", headers, body }).catch(() => null);
+    // The preview then shows the reason.
+    if (!answer?.ok) { form.requestSubmit(); return; }
+    const link = document.createElement("a");
+    link.href = URL.createObjectURL(await answer.blob());
+    link.download = "ss-govern-config.zip";
+    link.click();
+    ticked.clear();
+    save();
+  });
+})();
