@@ -267,7 +267,10 @@ def test_items_are_found_everywhere_and_changed_together(
             expect(rows.locator("a.name")).to_have_text([f"db{part}.yaml"])
             rows.get_by_role("checkbox").check()
 
-    page.goto(site.address() + "/config?ns=uat")
+    page.locator("#text").fill("redis")
+    page.locator("#namespace").select_option("uat")
+    page.wait_for_url("**/config?ns=uat*")
+    expect(page.locator("#text")).to_have_value("redis")
     expect(page.locator("#group option")).to_have_text(["All groups (52)", "g0 (26)", "g1 (26)"])
     tick("-00", "-51")
     page.locator("#copy-ticked").click()

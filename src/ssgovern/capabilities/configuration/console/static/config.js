@@ -34,6 +34,10 @@
       if (e.target.closest("#ticked a")) sessionStorage.setItem(LIST, location.pathname + location.search);
       if (e.target.closest("[data-untick]")) { ticked.clear(); save(); show(); }
     });
+    // The picker of namespaces knows only the search with which the page was loaded.
+    byId("namespace")?.form.addEventListener("formdata", (e) => {
+      for (const field of document.querySelectorAll("#search [type=search]")) e.formData.set(field.name, field.value);
+    });
     for (const name of ["htmx:afterSettle", "ssgovern:updated"]) document.addEventListener(name, show);
     show();
     return;
