@@ -276,7 +276,7 @@ def test_items_are_found_everywhere_and_changed_together(
     page.locator("#copy-ticked").click()
     page.get_by_label("To namespace").fill("uat2")
     page.keyboard.press("Enter")
-    expect(page.locator("#new-namespace")).to_contain_text("Did you mean uat?")
+    expect(page.locator("#destination")).to_contain_text("Did you mean uat?")
     page.locator("#publish").click()
     expect(rows).to_have_count(2)
     expect(page.locator("#ticked")).to_be_hidden()

@@ -174,7 +174,7 @@ def test_three_items_are_copied_from_test_to_prod(
     target.fill("prdo")
     target.press("Enter")
     meant = visitor.words("Did you mean prod?", "你是指 prod 吗？")
-    expect(page.locator("#new-namespace")).to_contain_text(meant)
+    expect(page.locator("#destination")).to_contain_text(meant)
     shot(page, f"config-copy-{language}")
     target.fill("prod")
     target.press("Enter")

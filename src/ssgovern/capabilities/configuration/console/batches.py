@@ -17,7 +17,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
-from ssgovern.capabilities.configuration.console.searches import forget_survey, new_namespace_notice
+from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
@@ -99,11 +99,9 @@ class Batches:
             shown.append(each._replace(compared=compared, fault=fault))
         shown = shown or changes
         is_wrong = any(each.fault for each in shown)
-        notice = ""
-        if changes and "ns" in form:
-            notice = await new_namespace_notice(self._site, call, changes[0].key.namespace)
+        notices = await notices_on(self._site, call, keys) if "ns" in form else []
         seen = "" if is_wrong else _fingerprint(changes)
-        return html(call.renderer.piece("config_batch", self._name, shown, batch, seen, notice))
+        return html(call.renderer.piece("config_batch", self._name, shown, batch, seen, notices))
 
     async def act(self, call: ConsoleCall) -> Response:
         """Publish the previewed changes."""

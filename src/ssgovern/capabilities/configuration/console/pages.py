@@ -31,12 +31,11 @@ from ssgovern.capabilities.configuration.console.queries import (
 from ssgovern.capabilities.configuration.console.searches import (
     forget_survey,
     items_by_namespace,
-    new_namespace_notice,
+    notices_on,
 )
 from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
-from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
 from ssgovern.capabilities.configuration.content.merging import marked_line, merge
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.capabilities.configuration.http.items import History, text_of
@@ -210,13 +209,9 @@ class ConfigPages:
         text = text_of(present)
         if text is None:
             raise InvalidArgumentError(call.renderer.say("content_binary"), field="content")
-        notices = []
-        if not present.version:
-            notices.append(await new_namespace_notice(self._site, call, key.namespace))
-            notices.append(call.renderer.say("config_nacos_group") * (key.group == NACOS_GROUP))
         values: dict[str, object] = {
             "key": key,
-            "notices": list(filter(None, notices)),
+            "notices": [] if present.version else await notices_on(self._site, call, [key]),
             "line": _number(call.query.get("line", "")),
             "back": _back(call),
             "v": present,

@@ -6,7 +6,7 @@ Invariant: users share a result only if their rights restrict its request in the
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from difflib import get_close_matches
 from functools import partial
 from typing import NamedTuple
@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.site import Site
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import SsGovernError
@@ -87,14 +88,17 @@ async def items_by_namespace(site: Site, call: ConsoleCall) -> dict[str, int]:
     return counts
 
 
-async def new_namespace_notice(site: Site, call: ConsoleCall, namespace: str) -> str:
-    """Return a sentence if a namespace holds nothing yet, with the name that may be meant."""
-    known = await site.namespaces.listed(call)
-    if namespace in known:
-        return ""
-    similar = get_close_matches(namespace, known, 1)
-    notice = call.renderer.say("config_new_namespace", ns=namespace)
-    return notice + "".join(call.renderer.say("config_meant", ns=each) for each in similar)
+async def notices_on(site: Site, call: ConsoleCall, keys: Collection[ServiceKey]) -> list[str]:
+    """Return warnings about the destinations of items: a new namespace, or Nacos's group."""
+    known, say = await site.namespaces.listed(call), call.renderer.say
+    notices = [
+        say("config_new_namespace", ns=namespace)
+        + "".join(say("config_meant", ns=each) for each in get_close_matches(namespace, known, 1))
+        for namespace in sorted({key.namespace for key in keys}.difference(known))
+    ]
+    if any(key.group == NACOS_GROUP for key in keys):
+        notices.append(say("config_nacos_group"))
+    return notices
 
 
 async def find(
