@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 from callees import HttpCallee, publish_rules
+from console_site import listens
 from playwright.sync_api import Browser, Page, expect
 from test_console_log_in import CONTRAST, Guarded
 from waiting import wait_until
@@ -49,6 +50,7 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
     try:
         one.node.start()
         one.registry.open()
+        wait_until(lambda: listens(one.http_port))
         yield one
     finally:
         one.stop()
