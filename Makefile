@@ -9,7 +9,7 @@ DEMO_EXIT ?=
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test oldest compat soak zoo check lint format sim bench docs proto manifests lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: help run test oldest compat soak zoo check lint format sim bench docs site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -36,7 +36,7 @@ test: venv-oldest ## Everything that CI runs: lint, every test, simulation
 oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows; part of make test
 	@scripts/test.sh oldest
 
-compat: venv-dev ## Test with real Eureka, Nacos, Consul and DNS clients; needs Node.js
+compat: venv-dev ## Test with other projects' real clients and servers; needs Java, Go and Node.js
 	@scripts/compat.sh $(ARGS)
 
 soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=30
@@ -68,6 +68,9 @@ docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"
 	@$(BIN)/python scripts/check_docs.py
 
+site: venv-dev ## Build the manual as a searchable site in site/, and check its links
+	@PYTHONPATH=scripts $(BIN)/python -m manual
+
 manifests: venv-dev ## Put the version into the Helm chart, and render deploy/kubernetes/ from it
 	@echo "==> manifests: deploy/"
 	@$(BIN)/python scripts/manifests.py
@@ -90,8 +93,8 @@ release: venv-dev ## Build wheel, source package, SBOM, release notes and checks
 	@$(BIN)/python scripts/release.py $(ARGS)
 
 clean: ## Remove caches, demo data and build output
-	@echo "==> clean: caches, .run, .bench, .compat, dist"
-	@rm -rf .run .bench .compat dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	@echo "==> clean: caches, .run, .bench, .compat, dist, site"
+	@rm -rf .run .bench .compat dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	@find src tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} + 2>/dev/null || true
 
 distclean: clean ## Like clean, and also remove the virtual environment

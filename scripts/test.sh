@@ -135,6 +135,8 @@ simulations() {
         "$bin/pytest" -q -m slow -n "$workers" --dist worksteal --timeout 3000 "${without_real[@]}"
     stage "simulation: fixed seeds" nice -n 15 \
         "$bin/python" -m ssgovern.sim --end-early --seeds "${SMOKE_SEEDS:-0-49}" --jobs "$workers"
+    stage "the manual's site, and its links" quietly nice -n 15 \
+        env PYTHONPATH=scripts "$bin/python" -m manual
 }
 
 began=$SECONDS

@@ -1,0 +1,1 @@
+"""Builds the manual's site from the Markdown in docs/ and from the code: `make site`."""

@@ -1,0 +1,104 @@
+"""Generates the reference of the HTTP API from its OpenAPI document."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from manual.tables import plain, table
+from ssgovern.api.http.openapi import openapi_document
+from ssgovern.api.http.operation import Operation
+from ssgovern.api.http.operations import OPERATIONS
+
+_TOPICS = {
+    "Configuration": "/config",
+    "Rules": "/(rules|switches|consumers|following)",
+    "Rollouts": "/rollout",
+    "Transactions": "/(transactions|row-locks)",
+    "Telemetry": "/(telemetry|alarms|system-changes)|^/api/(?!v1)",
+    "Registry": "/(namespaces|leases)",
+    "Cluster": "",
+}
+"""An operation is on the first page whose expression its path contains."""
+
+_Schema = Mapping[str, Any]
+
+
+def pages() -> dict[str, str]:
+    """Return a page for each topic, one for the bodies, and the list of operations."""
+    document: dict[str, Any] = openapi_document(OPERATIONS)
+    topics: dict[str, list[Operation]] = {}
+    for operation in OPERATIONS:
+        topic = next(name for name, each in _TOPICS.items() if re.search(each, operation.path))
+        topics.setdefault(topic, []).append(operation)
+    found, listed = {}, ""
+    for topic, operations in topics.items():
+        page = f"http/{topic.lower()}.md"
+        parts = (_section(e, document["paths"][e.path][e.method.lower()]) for e in operations)
+        found[f"reference/{page}"] = f"# {topic}\n\n{''.join(parts)}"
+        rows = ((f"[{e.id}]({page}#{e.id.lower()})", plain(e.summary)) for e in operations)
+        listed += f"## {topic}\n\n{table(('Operation', 'Purpose'), rows)}"
+    bodies = "".join(_bodies(document["components"]["schemas"]))
+    return found | {
+        "reference/http/bodies.md": f"# Bodies\n\n{bodies}",
+        "reference/http.md": listed,
+    }
+
+
+def _section(operation: Operation, described: _Schema) -> str:
+    rights = filter(None, (operation.action, operation.other_action))
+    facts = [f"{plain(operation.summary)}.", f"Right: {' or '.join(f'`{e}`' for e in rights)}."]
+    if operation.action_as_owner:
+        facts.append(f"With the instance's lease: `{operation.action_as_owner}`.")
+    for label, message in (
+        ("Body", described.get("requestBody")),
+        ("Response", described["responses"]["200"]),
+    ):
+        if message:
+            facts.append(f"{label}: {_type_of(message['content']['application/json']['schema'])}.")
+    facts.append(f"Statuses: {', '.join(sorted(described['responses']))}.")
+    rows = (
+        (f"`{each['name']}`", each["in"], _type_of(each["schema"]), _meaning(each["schema"] | each))
+        for each in described["parameters"]
+        if each["in"] != "path"
+    )
+    return (
+        f"## {operation.id}\n\n```text\n{operation.method} {operation.path}\n```\n\n"
+        f"{' '.join(facts)}\n\n{table(('Parameter', 'In', 'Type', 'Meaning'), rows)}"
+    )
+
+
+def _bodies(schemas: Mapping[str, _Schema]) -> Iterator[str]:
+    for name, schema in schemas.items():
+        yield f"## {name}\n\n{plain(schema.get('description', ''))}\n\n"
+        required = schema.get("required", ())
+        rows = (
+            (f"`{field}`", _type_of(each) + ", optional" * (field not in required), _meaning(each))
+            for field, each in schema.get("properties", {}).items()
+        )
+        yield table(("Field", "Type", "Meaning"), rows) or f"{_type_of(schema)}\n\n"
+
+
+def _meaning(schema: _Schema) -> str:
+    default = schema.get("default")
+    has_default = default not in (None, "", [], {})
+    return (
+        plain(schema.get("description", "")) + f" (default `{json.dumps(default)}`)" * has_default
+    )
+
+
+def _type_of(schema: _Schema) -> str:
+    if "$ref" in schema:
+        name = schema["$ref"].rpartition("/")[2]
+        return f"[{name}](bodies.md#{name.lower()})"
+    if several := schema.get("anyOf") or schema.get("oneOf"):
+        return " or ".join(map(_type_of, several))
+    if "enum" in schema:
+        return ", ".join(f"`{json.dumps(each)}`" for each in schema["enum"])
+    if isinstance(schema.get("items"), dict):
+        return f"list of {_type_of(schema['items'])}"
+    if isinstance(schema.get("additionalProperties"), dict):
+        return f"map of {_type_of(schema['additionalProperties'])}"
+    return str(schema.get("type", "any"))

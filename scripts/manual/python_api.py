@@ -1,0 +1,42 @@
+"""Lists the SDK's exports on pages, which mkdocstrings fills from their docstrings."""
+
+from __future__ import annotations
+
+from importlib import import_module
+
+import ssgovern
+from manual.tables import table
+
+_TOPICS = {
+    "Client": ("ssgovern.client.registry", "ssgovern.client.connecting"),
+    "Registering and discovering": (
+        *("ssgovern.client.registering", "ssgovern.client.following", "ssgovern.model"),
+    ),
+    "Configuration": ("ssgovern.capabilities.configuration",),
+    "Calls": ("ssgovern.capabilities.rules", "ssgovern.capabilities.telemetry"),
+    "Transactions": ("ssgovern.capabilities.transactions",),
+    "Results": ("ssgovern.client",),
+    "Errors": ("ssgovern.errors",),
+}
+"""An export is on the first page that names the start of its module."""
+
+
+def pages() -> dict[str, str]:
+    """Return a page for each topic and submodule, and the list of all names."""
+    topics: dict[str, dict[str, str]] = {name: {} for name in _TOPICS}
+    for name, home in sorted(ssgovern._HOMES.items(), key=lambda each: each[0] != "connect"):
+        topic = next(title for title, starts in _TOPICS.items() if home.startswith(starts))
+        topics[topic][name] = f"{home}.{name}"
+    for name in ssgovern._MODULES:
+        module = import_module(f"ssgovern.{name}")
+        topics[module.__name__] = {each: f"{module.__name__}.{each}" for each in module.__all__}
+    found, rows = {}, []
+    for topic, names in topics.items():
+        page = f"python/{topic.lower().replace(' ', '-')}.md"
+        is_module = topic.startswith("ssgovern.")
+        head = f"::: {topic}\n    options:\n      members: false\n      show_root_heading: false\n"
+        parts = (f"::: {each}\n" for each in names.values())
+        found[f"reference/{page}"] = "\n".join([f"# {topic}\n", head * is_module, *parts])
+        links = (f"[`{name}`]({page}#{path})" for name, path in names.items())
+        rows.append((f"[{topic}]({page})", ", ".join(links)))
+    return found | {"reference/python.md": table(("Page", "Names"), rows)}
