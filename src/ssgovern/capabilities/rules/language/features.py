@@ -2,7 +2,8 @@
 
 A document needs certain features, and each client reports which ones it supports. Every addition to
 the language needs a name here. Publishing a rule that uses the addition can then warn about clients
-that are too old for it. `proxies.py` names the parts that Envoy and gRPC cannot obey.
+that are too old for it. Entries are exempt, since a gateway closes one that it cannot read.
+`proxies.py` names the parts that Envoy and gRPC cannot obey.
 """
 
 from __future__ import annotations
