@@ -104,8 +104,11 @@ def test_setting_a_switch_keeps_the_text(before: str, after: str) -> None:
 def test_the_documented_examples_are_valid(page: str, encoding: str, tmp_path: Path) -> None:
     """Every kind is documented by a valid example, however Windows saves the file."""
     blocks = re.findall(r"```yaml\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
-    (tmp_path / "A.YML").write_text("# all\n---\n" + "---\n".join(blocks), encoding, newline="\r\n")
-    assert len({name.kind for name in read_documents([str(tmp_path)])}) == 7
+    kinds = set()
+    for block in blocks:
+        (tmp_path / "A.YML").write_text(f"# one\n---\n{block}---\n", encoding, newline="\r\n")
+        kinds |= {name.kind for name in read_documents([str(tmp_path)])}
+    assert len(kinds) == 7
 
 
 @pytest.mark.parametrize("tool", TOOLS)
