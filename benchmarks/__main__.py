@@ -22,7 +22,7 @@ import uvloop
 
 from benchmarks import interpreter, plugins, report, security
 from benchmarks.bench import Bench, Case
-from benchmarks.contender import Contender
+from benchmarks.contender import Address, Contender
 from benchmarks.load import Timing
 from benchmarks.plugins import CLUSTER, NODE
 
@@ -65,6 +65,7 @@ def main() -> int:
         missing=missing,
         value=plugins.VALUE,
         say=say,
+        nacos=arguments.nacos,
     )
     bench.directory.mkdir(parents=True)
     try:
@@ -149,6 +150,13 @@ def _arguments() -> argparse.Namespace:
         metavar="PATH",
         help="the interpreter of nodes and load (default: one built with PGO, if installed)",
     )
+    parser.add_argument(
+        "--nacos",
+        type=_address,
+        metavar="HOST:PORT",
+        help="the peer of nacos-fleet: a disposable Nacos 2 on this machine, without access "
+        "control, started with `taskset -c 0`. Example: 127.0.0.1:8848",
+    )
     arguments = parser.parse_args()
     names = {s.title: {case.name for case in s.cases} for s in sections}
     known = {c.name.lower() for c in NODE.contenders}.union(*names.values())
@@ -162,6 +170,13 @@ def _arguments() -> argparse.Namespace:
     if not 0 <= arguments.rounds <= _ROUNDS_MAX:
         parser.error(f"--rounds: 1 to {_ROUNDS_MAX}")
     return arguments
+
+
+def _address(text: str) -> Address:
+    host, _, port = text.rpartition(":")
+    if not (host and port.isdecimal()):
+        raise argparse.ArgumentTypeError("give HOST:PORT, such as 127.0.0.1:8848")
+    return host, int(port)
 
 
 def _selected(only: Sequence[str], section: plugins.Section) -> tuple[list[Case], list[Contender]]:
