@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from pages import stamp_of
+from pages import ROOT, stamp_of
+
+# Some tests play many clients with the benchmark's code, which is not installed.
+sys.path.append(str(ROOT))
 
 _MEASURED = pytest.StashKey[list[str]]()
 
