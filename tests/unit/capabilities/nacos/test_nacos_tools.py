@@ -134,6 +134,13 @@ def test_an_export_is_imported_with_its_attributes(tmp_path: Path) -> None:
             assert (result["succCount"], "failData" in result) == (done, policy == "ABORT")
             assert result["unrecognizedData"] == [{"itemName": "loose"}]
             assert (await http.get(f"{CONFIGS}?tenant=dev&dataId=b&group=G")).text == content
+        older = zipped({"H/a.yml": "a: 2", ".meta.yml": "H.b.app=other\rH.a~yml.app=shop\r\n"})
+        await imported(older)
+        details = await http.get(f"{CONFIGS}?tenant=dev&dataId=a.yml&group=H&show=all")
+        assert details.json()["appName"] == "shop"
+        listed = "metadata: [{group: I, dataId: a, type: text}]"
+        result = await imported(zipped({"I/a": "1", "I/b": "2", ".metadata.yml": listed}))
+        assert (result["succCount"], result["unrecognizedData"]) == (1, [{"itemName": "I/b"}])
         for query in ("export=true&ids=1", "search=blur&config_detail=a"):
             assert "does not support" in (await http.get(f"{CONFIGS}?{query}")).text
 

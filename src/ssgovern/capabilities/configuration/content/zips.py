@@ -164,6 +164,10 @@ class Archive:
             item.group, item.name, item.type, item.description, item.labels, content, form
         )
 
+    def text_if_present(self, path: str) -> str:
+        """Return the text of a file that is not an item; "" if there is no such file."""
+        return self._text(path) if path in self._entries else ""
+
     def _content(self, item: Packed) -> tuple[bytes, str]:
         """Return an item's content, and the form that it was converted from.
 

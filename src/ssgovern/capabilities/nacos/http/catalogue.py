@@ -142,19 +142,21 @@ async def subscribers(call: NacosCall) -> Response:
     )
     if found.unanswered:
         raise UnavailableError(f"node {found.unanswered[0]} did not list its subscribers")
+    # As in Nacos, clients with the same address and application count as one.
+    clients = dict.fromkeys((each.address, app_in(each.client_name)) for each in found.subscribers)
     rows = [
         {
-            "addrStr": each.address,
+            "addrStr": address,
             "agent": "",
             "app": app,
-            "ip": each.address,
+            "ip": address,
             "port": 0,
             "namespaceId": call.written_namespace or PUBLIC,
             "serviceName": named.grouped,
             "cluster": "",
         }
-        for each in found.subscribers
-        if (app := app_in(each.client_name)) is not None
+        for address, app in clients
+        if app is not None
     ]
     page = _page(call, rows, call.fields.whole("pageSize", 1000))
     return call.json({"count": len(rows), "subscribers": page})

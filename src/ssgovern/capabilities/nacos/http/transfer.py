@@ -41,6 +41,11 @@ def _check_total(size_bytes: int) -> None:
         )
 
 
+def _app_key(group: str, name: str) -> str:
+    """Return the key of an item's application in the older metadata file."""
+    return f"{group}.{'~'.join(name.rsplit('.', 1))}.app"
+
+
 async def export(call: NacosCall, *, is_v2: bool) -> Response:
     """Return the matching items as a zip file, in Nacos's older or newer layout."""
     if call.fields.has("ids"):
@@ -60,7 +65,7 @@ async def export(call: NacosCall, *, is_v2: bool) -> Response:
             entry |= {"desc": version.description, "appName": app}
             entries.append(entry | {"configTags": version.labels.get(TAGS_LABEL, "")})
             if app:
-                apps.append(f"{item.group}.{'~'.join(name.rsplit('.', 1))}.app={app}\r\n")
+                apps.append(f"{_app_key(item.group, name)}={app}\r\n")
         if is_v2:
             # YAML parsers also accept JSON.
             archive.writestr(METADATA, json.dumps({"metadata": entries}, ensure_ascii=False))
@@ -70,13 +75,13 @@ async def export(call: NacosCall, *, is_v2: bool) -> Response:
     return Response(200, file.getvalue(), "application/zip", headers)
 
 
-def _publication(packed: Packed, content: bytes) -> Publication:
+def _publication(packed: Packed, app: str, content: bytes) -> Publication:
     # Our own exports write all labels as `NAME=VALUE` in place of Nacos's tags.
     labels = dict(packed.labels or {})
     if labels and not any(labels.values()):
         labels = {TAGS_LABEL: ",".join(labels)}
-    if packed.app:
-        labels[APP_LABEL] = packed.app
+    if app:
+        labels[APP_LABEL] = app
     labels.setdefault(KEY_LABEL, "")
     return Publication(content, packed.type or "text", packed.description, labels, [], "")
 
@@ -84,15 +89,20 @@ def _publication(packed: Packed, content: bytes) -> Publication:
 async def _unpacked(call: NacosCall, archive: Archive) -> list[tuple[SpelledKey, Publication]]:
     namespace = call.fields.text("namespace") or call.written_namespace
     found, size_bytes = [], 0
+    lines = archive.text_if_present(METADATA_V1).splitlines()
+    apps = {key: app for key, _, app in (each.partition("=") for each in lines)}
+    # As in Nacos, the newer metadata file decides which files are items.
+    has_metadata = bool(archive.text_if_present(METADATA))
     for packed in archive.listing.items:
-        if not packed.group:
+        if not packed.group or (has_metadata and not packed.is_exported):
             archive.listing.leave_out(packed.path, "outside")
         elif (unpacked := archive.unpack(packed)) is not None:
             with naming(packed.path):
                 item = call.parts.names.item(namespace, packed.group, packed.name)
             call.parts.context.access.check(call.caller.principal, PUBLISH, *item.key)
             _check_total(size_bytes := size_bytes + len(unpacked.content))
-            found.append((item, _publication(packed, unpacked.content)))
+            app = packed.app or apps.get(_app_key(packed.group, packed.name), "")
+            found.append((item, _publication(packed, app, unpacked.content)))
         await asyncio.sleep(0)
     return found
 
