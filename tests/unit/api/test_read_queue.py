@@ -8,7 +8,7 @@ from typing import cast
 from nodes import run_world
 
 from ssgovern import limits
-from ssgovern.api.native.read_queue import ReadQueue
+from ssgovern.api.read_queue import ReadQueue
 
 HALF = limits.CLIENT_READ_BUDGET_BYTES // 2
 

@@ -17,7 +17,7 @@ from ssgovern.api.native import replies
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.pacer import RequestPacer
 from ssgovern.api.native.parking import is_idle_read
-from ssgovern.api.native.read_queue import ReadQueue
+from ssgovern.api.read_queue import ReadQueue
 from ssgovern.compiled import twin
 from ssgovern.errors import (
     HelloRequiredError,

@@ -25,8 +25,8 @@ from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.pacer import RequestPacer
 from ssgovern.api.native.parking import Parking
 from ssgovern.api.native.peer import PeerAcceptor
-from ssgovern.api.native.read_queue import ReadQueue
 from ssgovern.api.native.replies import RetryEnd
+from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capability import with_component
 from ssgovern.errors import (
     InvalidArgumentError,

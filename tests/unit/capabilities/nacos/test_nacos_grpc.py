@@ -24,9 +24,10 @@ from nacos_clients import (
 from nodes import serving
 
 from ssgovern import limits
+from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos import limits as nacos_limits
-from ssgovern.capabilities.nacos.grpc import holdings
+from ssgovern.capabilities.nacos.grpc import holdings, server
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.node.config.load import load_config
 from ssgovern.runtime.real import RealRuntime
@@ -41,6 +42,37 @@ def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def md5(text: str) -> str:
     return hashlib.md5(text.encode(), usedforsecurity=False).hexdigest()
+
+
+def test_calls_wait_for_the_read_budget_but_new_connections_do_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: one iteration served all clients, so the node's requests to itself timed out."""
+    is_spent, queues = asyncio.Event(), list[ReadQueue]()
+
+    def queue(_is_backlogged: object, budget_bytes: int) -> ReadQueue:
+        queues.append(ReadQueue(is_spent.is_set, budget_bytes))
+        return queues[0]
+
+    monkeypatch.setattr(server, "ReadQueue", queue)
+    monkeypatch.setattr(limits, "CLIENT_READ_PAUSE_MS_MAX", 600_000)
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"]) as old:
+            is_spent.set()
+            asked = []
+            while not queues[0].waiting:
+                asked.append(asyncio.create_task(old.ok("HealthCheckRequest")))
+                await asyncio.wait(asked[-1:], timeout=0.05)
+            registering = asyncio.create_task(old.register("orders", 1001))
+            async with connected(served.ports["nacos"], None) as new:
+                assert (await new.ok("ServerCheckRequest"))["connectionId"]
+            assert not registering.done()
+            is_spent.clear()
+            await asyncio.gather(registering, *asked)
+            assert len(await hosts(served.http["nacos"], "orders")) == 1
+
+    with_nacos(tmp_path, body)
 
 
 def test_a_connection_is_set_up_before_it_is_served(tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from functools import partial
 
 from ssgovern import limits
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
+from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.followers import listening_client
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
@@ -51,6 +52,8 @@ class GrpcPort:
         self.subscriptions = NacosSubscriptions(parts)
         self.requests = GrpcRequests(parts, self.holdings, self.subscriptions)
         self.loop = asyncio.get_running_loop()
+        self.reads = ReadQueue(lambda: False, nacos_limits.NACOS_READ_BUDGET_BYTES)
+        """Keeps iterations short, because a write or a first read needs several of them."""
         self.buffered_bytes = 0
         """The total bytes buffered for all connections."""
         self.connections: dict[GrpcConnection, None] = {}
@@ -143,7 +146,8 @@ class GrpcConnection(TcpConnection):
             self.session.repeat_overdue(now_s)
         if self._counted_bytes:
             self._flush()
-        if now_s - self._received_s < nacos_limits.NACOS_IDLE_MS / 1000.0:
+        is_idle = now_s - self._received_s >= nacos_limits.NACOS_IDLE_MS / 1000.0
+        if not is_idle or self in self._grpc.reads.waiting:
             return
         if self.session is None:
             self.close("it was not set up")
@@ -156,6 +160,19 @@ class GrpcConnection(TcpConnection):
     # --- receiving -------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
+        if self.session is None:
+            # A client abandons a new connection after 3 s, so its setup skips the queue.
+            self.handle(data)
+            return
+        self._grpc.reads.offer(self, data)
+        if self in self._grpc.reads.waiting:
+            self._flush()
+
+    def keep_alive(self) -> None:
+        """Do nothing, because `on_time` spares a connection whose input is queued."""
+
+    def handle(self, data: bytes) -> None:
+        """Handle bytes that the client sent."""
         try:
             for call, message in self._http2.receive(data):
                 if self.transport is None:
@@ -253,7 +270,7 @@ class GrpcConnection(TcpConnection):
         if output := self._http2.take_output():
             transport.write(output)
         used = self._http2.buffered_bytes + self._answering_bytes
-        used += transport.get_write_buffer_size()
+        used += transport.get_write_buffer_size() + len(grpc.reads.waiting.get(self, b""))
         grpc.buffered_bytes += used - self._counted_bytes
         self._counted_bytes = used
         is_crowded = grpc.buffered_bytes > nacos_limits.NACOS_BUFFERED_TOTAL_BYTES_MAX

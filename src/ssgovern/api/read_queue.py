@@ -51,11 +51,13 @@ class ReadQueue:
     Input within that budget is handled at once, and the rest is queued for later iterations.
     """
 
-    def __init__(self, is_backlogged: Callable[[], bool]) -> None:
+    def __init__(
+        self, is_backlogged: Callable[[], bool], budget_bytes: int = limits.CLIENT_READ_BUDGET_BYTES
+    ) -> None:
         """`is_backlogged` tells whether this node has many entries that are not yet committed."""
         self._loop = asyncio.get_running_loop()
         self._is_backlogged = is_backlogged
-        self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
+        self._left_bytes = self._budget_bytes = budget_bytes
         self._keep_alive_at_s = 0.0
         self._refills = False
         """Whether a refill of the budget is scheduled. Always true while connections wait."""
@@ -93,7 +95,7 @@ class ReadQueue:
                 self._keep_waiting_alive()
             return
         self._refills = False
-        self._left_bytes = limits.CLIENT_READ_BUDGET_BYTES
+        self._left_bytes = self._budget_bytes
         waiting = self.waiting
         while waiting and self._left_bytes > 0:
             reader, received = waiting.popitem(last=False)
