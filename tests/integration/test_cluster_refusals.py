@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from clusters import SERVICES, Cluster, is_whole, until_status
+from forked import run_forked
 from peers import identity_of
 from processes import NodeProcess
 
@@ -124,6 +125,21 @@ def test_a_wrong_secret(home: Home, tmp_path: Path, secret: tuple[str, ...], why
 def test_a_node_id_that_is_in_use(home: Home, tmp_path: Path) -> None:
     """A node with a duplicate id is rejected, and the original stays."""
     refuse(home, home.joining(tmp_path / "node", 2), "two nodes", "id")
+
+
+def test_doctor_names_a_node_whose_name_is_taken(home: Home, tmp_path: Path) -> None:
+    """Regression: only the rejected node's own log had the controller's reason."""
+    name = asyncio.run(home.goes_on()).nodes[0].name
+    options = ("--node-id", "17", "--node-name", name, "--cluster-secret", SECRET)
+    stranger = NodeProcess(tmp_path / "node", *options, *home.seeds)
+    try:
+        stranger.start()
+        asyncio.run(until_said(stranger, "is taken"))
+        servers = ",".join(home.cluster.addresses)
+        shown = run_forked("doctor", "--server", servers, "--timeout", "50", cwd=tmp_path)
+    finally:
+        stranger.kill()
+    assert f"the name {name} is taken" in shown.stdout
 
 
 def test_a_single_node_that_has_data(home: Home, tmp_path: Path) -> None:

@@ -35,6 +35,19 @@ from ssgovern.wire.pb import native_pb2, peer_pb2
 # --- rejected nodes ------------------------------------------------------------------------
 
 
+def test_a_rejection_is_reported_only_while_the_node_keeps_trying() -> None:
+    """Regression: `doctor` named a rejected process for ever after it had been stopped."""
+    with World(18) as world:
+        nodes = Nodes(world)
+        nodes.add(1, {})
+        stranger = nodes.add(2, {1: f"n1:{PORT}"}, me=identity_of(2, secret=b"another"))
+        nodes.run(60.0)
+        assert list(nodes.posts[1].acceptor.refusals.recent()) == [2]
+        stranger.kill(power=False)
+        nodes.run(30.0)
+        assert nodes.posts[1].acceptor.refusals.recent() == {}
+
+
 @pytest.mark.parametrize(
     ("options", "reason"),
     [

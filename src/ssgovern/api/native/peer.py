@@ -27,6 +27,7 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.handshake import Challenge, PeerHello, PeerIdentity, Proven
+from ssgovern.transport.refusals import Refusals
 from ssgovern.wire.codec import decode, encode, error_to_wire
 from ssgovern.wire.frames import (
     Frame,
@@ -268,8 +269,7 @@ class PeerAcceptor:
         self._connections: dict[PeerConnection, None] = {}
         self._links: dict[NodeId, PeerConnection] = {}
         self._in_flight = 0
-        self.refusals: dict[NodeId, str] = {}
-        """The last rejection of each node, so that repeats are logged only once."""
+        self.refusals = Refusals(runtime.wall_ms)
         self._group: TaskGroup | None = None
         self._stopping = False
 
@@ -347,8 +347,9 @@ class PeerAcceptor:
         """
         hello = connection.hello
         self.handler.on_peer_hello(hello, connection.advertised_address)
-        self.refusals.pop(hello.node_id, None)
         if connection.is_link:
+            # Only a new link clears it: a node's single requests go on while its copy is rejected.
+            self.refusals.clear(hello.node_id)
             before = self._links.get(hello.node_id)
             self._links[hello.node_id] = connection
             if before is not None:
@@ -360,11 +361,8 @@ class PeerAcceptor:
     def refused(self, connection: PeerConnection, error: PeerRefusedError) -> None:
         """Log a failed handshake, unless it repeats that node's last failure."""
         node = connection.hello.node_id
-        if self.refusals.get(node) != error.message:
+        if self.refusals.note(node, error.message):
             log.warning("%s is refused: %s", connection, error)
-        self.refusals[node] = error.message
-        while len(self.refusals) > limits.PEER_CANDIDATES_MAX:
-            del self.refusals[next(iter(self.refusals))]
 
     def closed(self, connection: PeerConnection) -> None:
         """Handle a closed connection."""

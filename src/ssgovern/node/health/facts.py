@@ -121,7 +121,8 @@ class OwnFacts:
         found.is_access_controlled = self.server.access.enforced
         found.certificate_reloads = 0 if self.tls is None else self.tls.reloads
         if self.cluster is not None:
-            found.rejected_nodes.update(self.cluster.acceptor.refusals.items())
+            found.rejected_nodes.update(self.cluster.acceptor.refusals.recent())
+            found.rejected_nodes.update(self.cluster.refused_registrations.recent())
         if self.process.reread is None:
             return found
         try:

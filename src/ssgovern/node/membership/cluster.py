@@ -20,6 +20,7 @@ from ssgovern.capability import with_entries
 from ssgovern.controller.access import AccessState
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.errors import (
+    InvalidArgumentError,
     NotControllerError,
     PeerRefusedError,
     RemoteProtocolError,
@@ -52,6 +53,7 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access
 from ssgovern.transport.handshake import PeerHello, PeerIdentity
 from ssgovern.transport.links import PeerLinks
+from ssgovern.transport.refusals import Refusals
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
@@ -135,6 +137,7 @@ class ClusterMembership:
         self._moved = MovedPeers(self._me, self.links, [str(seed) for seed in config.seeds])
         self._seeks_moved = False
         self.acceptor = PeerAcceptor(self._me, self._runtime, self)
+        self.refused_registrations = Refusals(self._runtime.wall_ms)
         self.member = self._member_driver()
         access.is_behind = lambda: not self.member.is_caught_up
 
@@ -397,7 +400,16 @@ class ClusterMembership:
                 controller=controller,
                 address="" if known is None else known.address,
             )
-        return await self.candidate.on_request(source, type_, body)
+        if type_ != MessageType.NODE_REGISTER:
+            return await self.candidate.on_request(source, type_, body)
+        try:
+            granted = await self.candidate.on_request(source, type_, body)
+        except InvalidArgumentError as error:
+            # `doctor` cannot ask the rejected node itself, which admits no client.
+            self.refused_registrations.note(source, error.message)
+            raise
+        self.refused_registrations.clear(source)
+        return granted
 
     def on_peer_read(self) -> None:
         self._host.flush()

@@ -1,0 +1,35 @@
+"""Remembers why nodes were rejected, so that a repeat is logged once and `doctor` can name it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ssgovern import limits
+
+_RECENT_MS = 10 * limits.PEER_REFUSED_PAUSE_MS
+"""A rejected node that still runs has tried again by then."""
+
+
+class Refusals:
+    """The last rejection of each of a bounded number of nodes."""
+
+    def __init__(self, now_ms: Callable[[], int]) -> None:
+        self._now_ms = now_ms
+        self._last: dict[int, tuple[str, int]] = {}
+
+    def note(self, node: int, why: str) -> bool:
+        """Record a rejection; return whether its reason is new."""
+        before, _ = self._last.get(node, ("", 0))
+        self._last[node] = why, self._now_ms()
+        while len(self._last) > limits.PEER_CANDIDATES_MAX:
+            del self._last[next(iter(self._last))]
+        return why != before
+
+    def clear(self, node: int) -> None:
+        """Forget the rejection of a node that has now been accepted."""
+        self._last.pop(node, None)
+
+    def recent(self) -> dict[int, str]:
+        """Return the reasons, except for nodes that have stopped trying."""
+        since_ms = self._now_ms() - _RECENT_MS
+        return {node: why for node, (why, at_ms) in self._last.items() if at_ms >= since_ms}
