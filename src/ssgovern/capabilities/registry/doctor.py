@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import partial
 
-from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_node
+from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary
 from ssgovern.health.findings import Finding
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import SYSTEM_NAMESPACE
@@ -20,11 +21,9 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         return
     registry, services = visit.namespaces[0], set[str]()
     for text in ("127.0.", "localhost"):
-        request, found = (
-            native_pb2.FindInstancesRequest(text=text),
-            native_pb2.FindInstancesResponse,
-        )
-        answers = await ask_every_node(registry, MessageType.FIND_INSTANCES, request, found)
+        request = partial(native_pb2.FindInstancesRequest, text=text)
+        found = native_pb2.FindInstancesResponse
+        answers = await ask_every_primary(registry, MessageType.FIND_INSTANCES, request, found)
         services |= {
             f"{each.service.namespace}/{each.service.service}"
             for answer in answers

@@ -7,13 +7,21 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.client.operating.all_nodes import ask_all
+from ssgovern.client.operating.all_nodes import (
+    ask_all,
+    ask_node,
+    ask_nodes,
+    primaries_of,
+    split_errors,
+)
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
 from ssgovern.health.checklist import host_of
 from ssgovern.health.findings import Finding
 from ssgovern.health.nodes import Facts
+from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.model.hosts import is_loopback
+from ssgovern.service.placement import mask_of, mask_to_wire
 
 M = TypeVar("M", bound=Message)
 
@@ -45,3 +53,18 @@ async def ask_every_node(
     """Return the responses of the nodes that answer. Other checks name those that do not."""
     answers, _ = await ask_all(registry._session, type_, request, answer, registry._deadline(None))
     return answers
+
+
+async def ask_every_primary(
+    registry: Registry, type_: int, request: Callable[..., Message], answer: type[M]
+) -> list[M]:
+    """Send each primary `request(shards=ITS_MASK)`. Leaves out shards that move or are unserved."""
+    session, deadline = registry._session, registry._deadline(None)
+    led = await primaries_of(session, map(ShardId, range(SHARDS)), deadline)
+
+    async def ask(node: NodeId) -> M:
+        own = request(shards=mask_to_wire(mask_of(led[node])))
+        return await ask_node(session, node, type_, own, answer, deadline)
+
+    answers, _ = split_errors(await ask_nodes(filter(None, led), ask))
+    return list(answers.values())
