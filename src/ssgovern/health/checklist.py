@@ -232,11 +232,6 @@ def _layout(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
         yield Finding("too-few-nodes", "advice", "there are fewer than three machines", remedy)
         return
     host_names = {node: each.machine.host_name for node, each in facts.items()}
-    for name, ids in grouped({node.node_id: node.name for node in status.nodes}).items():
-        if len(ids) > 1:
-            level: Level = "advice" if name == host_names.get(ids[0]) else "warning"
-            problem, remedy = f"{named(ids)} have the same name", "give each its own node.name."
-            yield Finding("duplicate-name", level, problem, remedy, name, tuple(ids))
     voters = [node for node in status.nodes if node.candidate]
     zones = {node.node_id: node.zone for node in status.nodes}
     remedy = "put the candidates into three zones, and set node.zone on every node."

@@ -107,6 +107,9 @@ def _copies(status: ClusterStatus) -> Iterator[Finding]:
             yield worded("copies-missing", "degraded")
     elif not staying:
         yield worded("copies-missing.no-node", "degraded")
+    elif len({n.machine or n.node_id for n in status.nodes if not n.leaving}) >= status.copies:
+        # Fewer copies would be bad advice for what may be a restart.
+        yield worded("copies-missing.away" if below else "copies-missing.soon.away", "degraded")
     else:
         yield worded("copies-missing.few" if below else "copies-missing.soon", "degraded")
     if status.copies == 1 < staying:

@@ -16,6 +16,14 @@ _TOO_FEW = (
         "（`ss-govern cluster join`），或运行 `ss-govern cluster settings {fewer}`。"
     ),
 )
+_NO_ROOM = (
+    "{wanted} are wanted, {able} can take them",
+    "要求 {copies} 份副本，只能存放 {staying} 份",
+)
+_BRING_BACK = (
+    "start the nodes that are away, or add others in their place (`ss-govern cluster join`).",
+    "请启动失联的节点，或添加新节点来替代（`ss-govern cluster join`）。",
+)
 _UNSERVED = "{shards} served by nobody", "{n} 个分片没有主副本"
 _AWAY = "{nodes} away", "节点 {ids} 已失联"
 _RENEW = (
@@ -162,13 +170,9 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
     ),
     "copies-missing.few": (_BELOW, _TOO_FEW),
-    "copies-missing.soon": (
-        (
-            "{wanted} are wanted, {able} can take them",
-            "要求 {copies} 份副本，只能存放 {staying} 份",
-        ),
-        _TOO_FEW,
-    ),
+    "copies-missing.away": (_BELOW, _BRING_BACK),
+    "copies-missing.soon": (_NO_ROOM, _TOO_FEW),
+    "copies-missing.soon.away": (_NO_ROOM, _BRING_BACK),
     "copies-missing.no-node": (
         ("no node can take a copy", "没有节点可以存放副本"),
         ("start the nodes that are away.", "请启动失联的节点。"),
@@ -224,8 +228,14 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
     "no-answer": (
         ("{nodes} does not answer", "节点 {ids} 无响应"),
         (
-            "read its log: it may be restarting, overloaded, or at its limit of connections.",
-            "请查看其日志：它可能正在重启、过载，或连接数已达上限。",
+            (
+                "read its log: it may be restarting, overloaded, or at its limit of connections."
+                " Or the network drops large packets: compare the MTUs."
+            ),
+            (
+                "请查看其日志：它可能正在重启、过载，或连接数已达上限。"
+                "也可能是网络丢弃了大包：请比较 MTU。"
+            ),
         ),
     ),
     "pending": (

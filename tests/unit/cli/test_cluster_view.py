@@ -138,6 +138,12 @@ def test_a_healthy_cluster_needs_no_advice() -> None:
             "3 copies need as many nodes, 2 available: start another one",
         ),
         (
+            {"shards_below_copies": 9, "nodes": (node(1), node(2), node(3, live=False))},
+            "degraded",
+            "1 node away, 9 shards are below 3 copies",
+            "start the nodes that are away, or add others",
+        ),
+        (
             {"nodes": (node(1), node(2))},
             "degraded",
             "3 copies are wanted, 2 nodes can take them",

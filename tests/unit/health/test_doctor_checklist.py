@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from health_reports import DAY_MS, NOW_MS, sound
 
-from ssgovern.cli.doctor.reaching import Reached, check_reached
+from ssgovern.cli.doctor.reaching import Reached, check_reached, closed_ports
 from ssgovern.client.operating.administration import status_from_wire
 from ssgovern.client.values import ClusterStatus
 from ssgovern.health.checklist import check_access, check_list
@@ -68,7 +68,6 @@ def test_a_mistake_on_two_nodes_is_one_warning(facts: dict[str, Any], check: str
 @pytest.mark.parametrize(
     ("cluster", "check"),
     [
-        (status({"name": "n1"}), "duplicate-name"),
         (status({"zone": ""}), "zones"),
         (status({"address": "127.0.0.1:7420"}), "loopback"),
         (status(min_in_sync=1), "cluster-setting"),
@@ -113,3 +112,15 @@ def test_warnings_keep_no_arguments_from_outside_the_core() -> None:
     assert scrubbed("ssg_0123abcd_hush at https://u:hush@a.example/hush?k=hush") == (
         "… at https://a.example/…"
     )
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [("nacos.port", "the gRPC port (nacos.port + 1000)"), ("dns.port", "dns.port over UDP")],
+)
+def test_half_of_a_protocol_behind_a_firewall_is_a_fault(first: str, second: str) -> None:
+    """A protocol that is closed altogether may be meant for other machines."""
+    closed, open_ = {1: "no", 2: "no"}, {1: "", 2: ""}
+    assert [e.level for e in closed_ports({first: open_, second: closed})] == ["warning"]
+    assert [e.level for e in closed_ports({first: closed, second: closed})] == ["advice"] * 2
+    assert [e.level for e in closed_ports({first: {1: "", 2: "no"}})] == ["warning"]

@@ -6,7 +6,9 @@ Only addresses that the operator has named, or that the cluster advertises, are 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+import socket
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
@@ -24,15 +26,27 @@ from ssgovern.model.hosts import is_any, is_loopback
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport.channel import open_channel
 
-Step = Literal["name", "port", "tls", "token", "protocol"]
+Step = Literal["name", "port", "silent", "tls", "token", "protocol"]
 
 _STEP_S = 5.0
 _NACOS_GRPC_OFFSET = 1_000
+_NACOS_GRPC, _DNS_UDP = "the gRPC port (nacos.port + 1000)", "dns.port over UDP"
+_GOES_WITH = {_NACOS_GRPC: "nacos.port", _DNS_UDP: "dns.port"}
+_DNS_QUERY = bytes.fromhex("0001 0000 0001 0000 0000 0000 00 0002 0001")
+"""Asks for the root's name servers, which a node refuses at once."""
+_DNS_RESEND_S = 1.0
 _STEPS: dict[Step, tuple[str, str]] = {
     "name": ("the name does not resolve", "correct the name, or its DNS record."),
     "port": (
         "the name resolves, but the port does not answer",
         "start the node; check its listen.host, listen.port and listen.advertise, and firewalls.",
+    ),
+    "silent": (
+        "the port accepts connections, but then nothing answers",
+        (
+            "check whether the process is stopped or swapping, and whether the network drops large"
+            " packets (unequal MTUs)."
+        ),
     ),
     "tls": (
         "the port answers, but TLS fails",
@@ -90,9 +104,9 @@ async def _reach(target: Target, address: str) -> Reached:
     if why := await why_closed(host, port, step_s):
         return Reached(address, "port", why)
     step: Step = "tls"
+    deadline = loop.time() + step_s
     try:
         if dialler is not None:
-            deadline = loop.time() + step_s
             (await open_channel(host, port, _ignore, deadline=deadline, tls=dialler)).abort()
         step = "protocol"
         async with connected(replace(target, server=address)) as registry:
@@ -100,6 +114,8 @@ async def _reach(target: Target, address: str) -> Reached:
     except (UnauthenticatedError, PermissionDeniedError) as error:
         return Reached(address, "token", error.message)
     except SsGovernError as error:
+        if step == "tls" and error.message.endswith("does not answer"):
+            return Reached(address, "silent", error.message)
         # A node that requires TLS, or a client's certificate, says so only after the handshake.
         is_tls = "TLS" in error.message or "certificate" in error.message
         return Reached(address, "tls" if is_tls else step, error.message)
@@ -148,22 +164,46 @@ async def check_other_ports(status: ClusterStatus, facts: Facts) -> list[Finding
     async with TaskGroup() as group:
         for node in facts.keys() & hosts.keys():
             for name, host, port in _ports(facts[node].settings.items(), hosts[node]):
-                tasks.setdefault(name, {})[node] = group.create_task(why_closed(host, port))
-    findings = []
-    for name, of_nodes in sorted(tasks.items()):
-        if closed := {node: why for node, task in of_nodes.items() if (why := task.result())}:
-            findings.append(
-                Finding(
-                    "port-closed",
-                    # A firewall may keep the operator's machine from a port on purpose.
-                    "advice" if len(closed) == len(of_nodes) else "warning",
-                    f"{name} of {named(closed)} cannot be reached from this machine",
-                    "open it in the firewall for its clients.",
-                    by_node(closed),
-                    tuple(sorted(closed)),
-                )
+                probe = why_no_dns if name == _DNS_UDP else why_closed
+                tasks.setdefault(name, {})[node] = group.create_task(probe(host, port))
+    results = {name: {n: task.result() for n, task in of.items()} for name, of in tasks.items()}
+    return list(closed_ports(results))
+
+
+def closed_ports(results: Mapping[str, Mapping[int, str]]) -> Iterator[Finding]:
+    """Name the closed ports. `results` has, by port and node, why it is closed, or nothing."""
+    for name, of_nodes in sorted(results.items()):
+        if closed := {node: why for node, why in of_nodes.items() if why}:
+            # A firewall may keep the operator's machine from a protocol on purpose, but not from
+            # some nodes only, or from one of two ports that the same clients need.
+            related = (*of_nodes.values(), *results.get(_GOES_WITH.get(name, ""), {}).values())
+            yield Finding(
+                "port-closed",
+                "advice" if all(related) else "warning",
+                f"{name} of {named(closed)} cannot be reached from this machine",
+                "open it in the firewall for its clients.",
+                by_node(closed),
+                tuple(sorted(closed)),
             )
-    return findings
+
+
+async def why_no_dns(host: str, port: int, timeout_s: float = _STEP_S) -> str:
+    """Return why a DNS query over UDP gets no response; empty if it gets one."""
+    loop = asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout(timeout_s):
+            family, *_, address = (await loop.getaddrinfo(host, port, type=socket.SOCK_DGRAM))[0]
+            with socket.socket(family, socket.SOCK_DGRAM) as udp:
+                udp.settimeout(0)
+                udp.connect(address)
+                while True:
+                    udp.send(_DNS_QUERY)
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(_DNS_RESEND_S):
+                            await loop.sock_recv(udp, 512)
+                            return ""
+    except OSError as error:
+        return f"{instance_id(host, port)}: {error.strerror or 'no response'}"
 
 
 def _ports(items: Iterable[tuple[str, str]], advertised: str) -> Iterator[tuple[str, str, int]]:
@@ -177,7 +217,9 @@ def _ports(items: Iterable[tuple[str, str]], advertised: str) -> Iterator[tuple[
         if host is not None:
             yield key, host, int(value)
             if section == "nacos":
-                yield "the gRPC port (nacos.port + 1000)", host, int(value) + _NACOS_GRPC_OFFSET
+                yield _NACOS_GRPC, host, int(value) + _NACOS_GRPC_OFFSET
+            elif section == "dns":
+                yield _DNS_UDP, host, int(value)
 
 
 def given_addresses(target: Target) -> list[str]:
