@@ -82,6 +82,18 @@ def test_a_missing_item_has_a_page(site: Guarded) -> None:
     assert 'id="config-trial"' in page.text
 
 
+def test_an_edit_keeps_windows_line_endings(site: Guarded) -> None:
+    """One changed line of an item with CRLF is one changed line in the diff."""
+    site.publish("a: 1\r\nb: 2\r\n", KEY)
+    headers = {"accept": "text/html", **bearer("config-publisher")}
+    page = site.ask(f"/config/edit?ns={KEY.namespace}&item={KEY.service}", headers=headers).text
+    form = dict(re.findall(r'type="hidden" name="(version|crlf)" value="(\w+)"', page))
+    form |= {"content": "a: 1\nb: 3\n", "type": "yaml"}
+    assert send(site, f"/review{ITEM}", form).text.count("<ins") == 1
+    send(site, f"/do{ITEM}/publish", reviewed(site, form))
+    assert site.ask(PUBLISHED, headers=bearer("admin")).json()["content"] == "a: 1\r\nb: 3\r\n"
+
+
 def test_a_form_publishes_what_was_reviewed(site: Guarded) -> None:
     """A form publishes as its sender, keeps the item's line endings, and fails if the version or
     the reviewed text has changed."""

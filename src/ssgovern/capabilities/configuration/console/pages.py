@@ -216,6 +216,7 @@ class ConfigPages:
             "back": _back(call),
             "v": present,
             "text": text,
+            "is_crlf": 2 * text.count("\r\n") > text.count("\n"),
             "hint": call.query.get("hint", "")[:200],
             "types": TYPES,
             "content_max": config_limits.CONFIG_CONTENT_BYTES_MAX,
@@ -409,7 +410,8 @@ def _secret_of(form: Mapping[str, Sequence[str]]) -> bool | None:
 
 
 def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
-    """Return the version that a form submits, normalizing the browser's CRLF line endings."""
+    """Return the version that a form submits, with the line endings that it asks for."""
+    line_end = "\r\n" if _field(form, "crlf") else "\n"
     labels = {}
     for line in filter(None, map(str.strip, _field(form, "labels").splitlines())):
         name, is_pair, value = line.partition("=")
@@ -418,7 +420,7 @@ def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
         labels[name.strip()] = value.strip()
     return pb.ConfigVersion(
         type=_field(form, "type"),
-        content=_field(form, "content").replace("\r\n", "\n").encode(),
+        content=_field(form, "content").replace("\r\n", "\n").replace("\n", line_end).encode(),
         comment=_field(form, "comment").strip(),
         description=_field(form, "description").replace("\r\n", "\n").strip(),
         labels=labels,
