@@ -290,7 +290,7 @@ def test_items_are_found_everywhere_and_changed_together(
     page.get_by_role("link", name="Cancel").click()
     tick("-00")
     page.locator("#delete-ticked").click()
-    expect(page.locator("#review h3")).to_have_text(["uat2 / g0 / db-00.yaml"])
+    expect(page.locator("#review h2")).to_have_text(["uat2 / g0 / db-00.yaml"])
     page.locator("#publish").click()
     expect(page.locator("#config-empty")).to_contain_text("other namespaces or groups: 1")
 
