@@ -350,6 +350,18 @@ def test_a_draft_outlives_its_tab_and_a_publish(
     assert page.evaluate("localStorage.length") == 0
 
 
+def test_a_tab_whose_draft_was_replaced_asks_before_it_closes(open_page: Open) -> None:
+    """The storage holds one draft of an item, so the other tab's edit exists only on its page."""
+    first = open_page("/config")
+    tabs = (first, first.context.new_page())
+    for at, page in enumerate(tabs):
+        page.goto(first.url.partition("/config")[0] + "/config/edit?item=twice.txt")
+        page.locator("textarea[name=content]").fill(f"edit {at}")
+    asks = "!dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+    first.wait_for_function("() => Object.values(localStorage)[0].includes('edit 1')")
+    assert [page.evaluate(asks) for page in tabs] == [True, False]
+
+
 @dataclass
 class Pool:
     size: int
