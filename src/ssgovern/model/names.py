@@ -21,6 +21,8 @@ DEFAULT_NAMESPACE = "default"
 SYSTEM_NAMESPACE = "ssg-system"
 """Holds the services and items of ss-govern itself, whose names start with `ssg-`."""
 DEFAULT_GROUP = "default"
+LINK_REPORTS_GROUP = "ssg-sites"
+"""In each namespace, holds the reports of the links to other sites, as instances."""
 
 
 class ServiceKey(NamedTuple):

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.model import LogPosition
+from ssgovern.model.names import LINK_REPORTS_GROUP
 from ssgovern.registry.entries import StoredInstance
 
 
@@ -95,6 +96,8 @@ class RecentEvents:
         cause: int,
     ) -> None:
         """Append an event. This runs for every registration, so it must be fast."""
+        if before is not None and before.key.group == LINK_REPORTS_GROUP:
+            return  # A link reports every few seconds, which would push out all other events.
         self.last += 1
         events = self._events
         events.append((time_ms, position, before, after, session_id, cause))

@@ -17,6 +17,7 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, Reach, ServiceKey, check_name, shard_of
 from ssgovern.model.hosts import Address
+from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, InstanceEvent, RecentEvents
 from ssgovern.service.cluster_events import ClusterEvents, add_cluster
 from ssgovern.wire.codec import check_from_wire
@@ -127,8 +128,9 @@ def _matching(
         entry = event.entry
         key = entry.key
         if (
-            (not namespace or key.namespace == namespace)
-            and (not group or key.group == group)
+            # The platform's own bookkeeping is listed only if the request names its place.
+            (key.namespace == namespace if namespace else key.namespace != SYSTEM_NAMESPACE)
+            and (key.group == group if group else key.group != LINK_REPORTS_GROUP)
             and (not service or key.service == service)
             and event.time_ms >= from_ms
             and (not before_ms or event.time_ms < before_ms)

@@ -15,12 +15,8 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from ssgovern.model import Instance
+from ssgovern.model.copies import ORIGIN as ORIGIN
 
-ORIGIN = "ssg-origin"
-"""The metadata key that marks an instance as a copy, and names the registry it came from.
-
-This key and the others in `MARKS` are spelled so that every registry accepts them.
-"""
 ORIGINAL_ID = "ssg-id"
 DIGEST = "ssg-digest"
 """The metadata key of the original's hash.
@@ -29,6 +25,7 @@ The bridge detects changes by this hash. It cannot compare fields, because a reg
 alter the fields of a copy.
 """
 MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
+"""These keys are spelled so that every registry accepts them."""
 
 _NO_PORT = 1
 _ID_CHARS_MAX = 120

@@ -17,16 +17,16 @@ from ssgovern.capabilities.migrate.copies import (
     own_copy,
 )
 from ssgovern.model import DEFAULT_GROUP, Status
+from ssgovern.model.copies import SITE_PREFIX
 
 SITE = "site"
 """The metadata key that names the site of a copy's original, for route rules."""
-_ORIGIN_PREFIX = "site/"
 _GROUP_MARK = "@@"
 
 
 def origin_of(site: str) -> str:
     """Return the origin that marks the copies of a site's instances and items."""
-    return _ORIGIN_PREFIX + site
+    return SITE_PREFIX + site
 
 
 def site_of(listed: SideInstance) -> str:
@@ -37,7 +37,7 @@ def site_of(listed: SideInstance) -> str:
     origin = listed.origin
     if origin == UNKNOWN_ORIGIN:
         return origin
-    return origin.removeprefix(_ORIGIN_PREFIX) if origin.startswith(_ORIGIN_PREFIX) else ""
+    return origin.removeprefix(SITE_PREFIX) if origin.startswith(SITE_PREFIX) else ""
 
 
 def qualified(group: str, service: str) -> str:

@@ -12,8 +12,9 @@ from typing import Any, NamedTuple
 
 from ssgovern.client.registry import Registry
 from ssgovern.model import Instance
+from ssgovern.model.names import LINK_REPORTS_GROUP
 
-GROUP = "ssg-sites"
+GROUP = LINK_REPORTS_GROUP
 STALE_MS = 60_000
 _PREFIX = "site-"
 _NAMES_MAX = 10

@@ -7,8 +7,9 @@ calls also cover services that are not registered, and events that the nodes no 
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
+from types import MappingProxyType
 from typing import Any
 
 from ssgovern import limits as node_limits
@@ -26,6 +27,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQuery, TopologyQuery
 from ssgovern.client.operating.observed import Event, EventFilter, EventKind
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.model.copies import home_site
 
 AskTelemetry = Callable[[TelemetryQuery[Any]], Awaitable[Any]]
 
@@ -57,10 +59,16 @@ async def from_registry(cluster_client: ClusterClient, scope: ChangeScope) -> Sy
         [e for e in page.events if e.key and scope.covers(e.key.service, e.time_ms)]
         for page in pages
     )
-    found = list(operators_actions(actions))
-    started = list(dict.fromkeys(each.key for each in reversed(starts) if each.key))
-    for key in started[: limits.CHANGES_SERVICES_MAX]:
-        found += started_versions(key, await registry.get(key.service, group=key.group))
+    found: list[SystemChange] = []
+    started = dict.fromkeys(each.key for each in reversed(starts) if each.key)
+    of_copies = (e.key for e in reversed(actions) if e.key and e.instance_id.startswith("copy-"))
+    sites: dict[str, str] = {}
+    for key in list(started | dict.fromkeys(of_copies))[: limits.CHANGES_SERVICES_MAX]:
+        instances = await registry.get(key.service, group=key.group)
+        sites |= {each.id: site for each in instances if (site := home_site(each.metadata))}
+        if key in started:
+            found += started_versions(key, [each for each in instances if each.id not in sites])
+    found += operators_actions(actions, sites)
     is_cut = any(len(page.events) == node_limits.EVENTS_PAGE_MAX for page in pages)
     return SystemChanges(
         changes=found,
@@ -81,13 +89,25 @@ def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator
         yield _deployment("start", key, version, started_ms, command)
 
 
-def operators_actions(events: Iterable[Event]) -> Iterator[SystemChange]:
+def operators_actions(
+    events: Iterable[Event], sites: Mapping[str, str] = MappingProxyType({})
+) -> Iterator[SystemChange]:
     """Yield the changes of weights, and of which instances are enabled.
 
-    The same action on several instances of a service at once is one change.
+    The same action on several instances of a service at once is one change. `sites` names the site
+    of each copy: its link enables and disables it, and would undo an operator's undo.
     """
+
+    def action_of(event: Event) -> tuple[str, str, str] | None:
+        site = sites.get(event.instance_id)
+        if site and event.kind is EventKind.IN_SERVICE:
+            return f"failed over to site {site}", f"已故障转移到站点 {site}", ""
+        if site and event.kind is EventKind.OUT_OF_SERVICE:
+            return f"failed back from site {site}", f"已从站点 {site} 切回", ""
+        return _action(event)
+
     for (key, action, _), alike in groupby(
-        events, lambda each: (each.key, _action(each), each.time_ms // _SAME_ACTION_MS)
+        events, lambda each: (each.key, action_of(each), each.time_ms // _SAME_ACTION_MS)
     ):
         if key is None or action is None:
             continue
@@ -101,10 +121,10 @@ def operators_actions(events: Iterable[Event]) -> Iterator[SystemChange]:
             namespace=key.namespace,
             group=key.group,
             service=key.service,
-            text=f"{named} {action[0]}",
-            text_zh=f"{named} {action[1]}",
+            text=f"{named} {action[0]}" if action[2] else action[0],
+            text_zh=f"{named} {action[1]}" if action[2] else action[1],
             path=service_url(key),
-            undo_command=_updates(key, ids, action[2]),
+            undo_command=_updates(key, ids, action[2]) if action[2] else "",
         )
 
 
