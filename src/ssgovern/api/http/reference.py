@@ -21,7 +21,9 @@ from ssgovern.version import __version__
 REFERENCE_PATH = "/docs"
 
 _STYLE = """
-:root{color-scheme:light dark;--line:#8884;--quiet:#777;--get:#0a7;--change:#b60;--remove:#c33}
+:root{color-scheme:light dark;--line:#8884;--quiet:#595959;--get:#074;--change:#850;--remove:#b22}
+@media(prefers-color-scheme:dark){:root{--quiet:#aaa;--get:#4c9;--change:#ea5;--remove:#f88}
+html{background:#121212;color:#eee}a{color:#8bf}}h2,p{overflow-wrap:anywhere}
 body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem}
 h1{font-size:1.5rem}h2{font-size:1.05rem;margin:0}code{font-family:ui-monospace,monospace}
 article{border:1px solid var(--line);border-radius:6px;padding:.8rem 1rem;margin:.8rem 0}
@@ -126,4 +128,5 @@ def _table(title: str, rows: Iterable[tuple[str, str, str]]) -> str:
         f"<td>{escape(text)}</td></tr>"
         for name, kind, text in rows
     )
-    return f"<div class=wide><table><tr><th colspan=3>{title}</th></tr>{lines}</table></div>"
+    head = f"<tr><th colspan=3>{title}</th></tr>"
+    return f"<div class=wide tabindex=0><table>{head}{lines}</table></div>"
