@@ -137,9 +137,9 @@ def test_instance_is_changed(
         page = open_page("/services/default/default/orders")
         row = page.locator("#instances > tr").filter(has_text="orders-1")
         expect(page.locator("#subscribers")).to_contain_text("ssgovern")
-        slider = row.locator("input[type=range]")
-        slider.focus()
-        page.keyboard.press("ArrowRight")
+        row.get_by_role("spinbutton").fill("104")
+        for key in ("ArrowDown", "ArrowDown", "ArrowDown", "Enter"):
+            page.keyboard.press(key)
         wait_until(lambda: orders_1().weight == 101.0)
         expect(page.locator("#toasts")).to_contain_text("has weight 101")
         expect(page.locator("#timeline")).to_contain_text("weight: 100 → 101")

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.api.http.console.connecting import NodePorts
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
@@ -19,6 +20,7 @@ from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capability import with_component
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
 from ssgovern.health.findings import Health
+from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.hosts import folded
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.topology import is_loopback, parse_address
@@ -75,7 +77,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         from ssgovern.node.access.sign_on import offer_sign_on
 
         offer_sign_on(gate, whole, node.access_commands, runtime)
-    console = Console(backend, runtime.wall_ms, gate, outside)
+    console = Console(backend, runtime.wall_ms, gate, outside, _ports(whole))
     hosts = _names(whole) if whole.listen.insecure or not reached else None
     front = HttpApp(backend, hosts, console, gate, outside, reached=reached)
     server = HttpServer(
@@ -105,6 +107,21 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
             "name another address with --http-host, --http-port, or --http-port 0 for none"
         ) from error
     return HttpPort(front, server, cluster_client)
+
+
+def _ports(config: ServerConfig) -> NodePorts:
+    sections = {name: (each.hosts, each.port) for name, each in config.protocols.items()}
+    sections["native"] = config.listen.hosts, config.listen.port
+    sections["http"] = config.http.hosts, config.http.port
+    return NodePorts(
+        {
+            name: (next((e for e in hosts if not is_loopback(e)), hosts[0]), port)
+            for name, (hosts, port) in sections.items()
+        },
+        parse_address(config.advertised(config.listen.port or 1)).host,
+        bool(config.tls.cert),
+        getattr(config.protocols.get("nacos"), "namespace", DEFAULT_NAMESPACE),
+    )
 
 
 def _names(config: ServerConfig) -> tuple[str, ...]:

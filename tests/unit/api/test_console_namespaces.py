@@ -1,4 +1,4 @@
-"""The chosen namespace: where a user starts, and what holds across pages."""
+"""What each user is shown: the chosen namespace, the menu, the guide, and no bookkeeping."""
 
 from __future__ import annotations
 
@@ -8,9 +8,13 @@ import pytest
 from test_http_console import HTML, ask
 from web import Site
 
+from ssgovern.api.http.console.connecting import NodePorts
+from ssgovern.api.http.console.menu import menu_of
 from ssgovern.api.http.console.namespaces import has_right_in
-from ssgovern.model import Reach, ServiceKey
+from ssgovern.model import NodeId, Reach, ServiceKey
 from ssgovern.service.access import Principal
+from ssgovern.service.events import EventReads
+from ssgovern.wire.pb import native_pb2
 
 
 def chosen_on(site: Site, target: str, cookie: str = "") -> tuple[str, str]:
@@ -56,3 +60,52 @@ def test_a_right_counts_only_in_the_namespaces_that_it_names() -> None:
     assert has_right_in(who, "team-a")
     assert not has_right_in(who, "default")
     assert not has_right_in(who, "team-a", "config-read")
+
+
+@pytest.mark.parametrize(
+    ("action", "service", "expected"),
+    [
+        ("config-read", "*", "config rules gateway"),
+        ("read", "orders", "overview services telemetry rules rollouts events"),
+        ("read", "*", "overview services telemetry rules gateway rollouts sites events"),
+    ],
+)
+def test_the_menu_shows_what_a_user_may_open(action: str, service: str, expected: str) -> None:
+    """A right in one namespace opens no page about the whole cluster."""
+    who = Principal("ann", "user:ann")
+    who.somewhere = {action: Reach([ServiceKey("prod", "*", service)])}
+    names = [each.name for each in menu_of(who) if not each.name.startswith("telemetry_")]
+    assert names == expected.split()
+
+
+def test_bookkeeping_is_no_service_and_no_event() -> None:
+    """A link's reports and the platform's own services leave a node empty, and its events too."""
+    site = Site()
+    site.register("collector", key=ServiceKey("ssg-system", "default", "ssg-telemetry"))
+    for port in (1, 2, 3):
+        site.register("link", key=ServiceKey("default", "ssg-sites", "site-east"), port=port)
+    events = site.rig.registry.events
+    assert len(events) == 2
+    reads = EventReads(events, b"", NodeId(1))
+    assert not reads.read(native_pb2.EventsRequest(), None).events
+    assert len(reads.read(native_pb2.EventsRequest(namespace="ssg-system"), None).events) == 1
+    assert "Waiting for the first service" in ask(site, "/", headers=HTML).text
+
+
+def test_a_copy_from_another_site_has_no_buttons() -> None:
+    """The link would undo them, so the row names the site instead."""
+    site = Site()
+    site.register("own")
+    site.register("far", metadata={"ssg-origin": "site/east"})
+    page = ask(site, "/services/prod/default/orders", headers=HTML).text
+    assert "/orders/own/disable" in page
+    assert "/orders/far/" not in page
+    assert "change it in site east" in page
+
+
+def test_the_guide_gives_addresses_that_programs_can_reach() -> None:
+    """A port on all interfaces is named by the advertised host, or else as the browser names it."""
+    listening = {"native": ("::", 1), "nacos": ("127.0.0.1", 2)}
+    assert NodePorts(listening, "n1").addresses("x:9") == {"native": "n1:1", "nacos": "127.0.0.1:2"}
+    assert NodePorts(listening, "::").addresses("[fd00::1]:9")["native"] == "[fd00::1]:1"
+    assert NodePorts(listening).local_addresses() == ["127.0.0.1:2"]

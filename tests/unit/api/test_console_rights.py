@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Any
 
 import pytest
 
 from ssgovern import limits
 from ssgovern.api.http.console.access_forms import AccessForm, FormResult, change, noted, sheet_of
+from ssgovern.api.http.console.presets import PRESETS, role_of
 from ssgovern.api.http.console.rendering import renderers
 from ssgovern.api.http.console.texts import LANGUAGES, Language
 from ssgovern.controller.access import (
@@ -150,3 +152,34 @@ def test_every_role_and_right_there_is_can_be_chosen(language: Language) -> None
         )
         for value in BUILT_IN if kind == "users" else ACTIONS:
             assert f'value="{value}"' in form
+
+
+def test_a_preset_makes_a_role_for_each_namespace() -> None:
+    """A new user gets only the preset's roles, not those that were ticked and then hidden."""
+    form = {"name": ["eve"], "preset": ["developer"], "namespaces": ["a, b"], "roles": ["admin"]}
+    *roles, user = ask("users", "add", form)[1].asked
+    assert [(e[1][0], e[1][1][0][:2]) for e in roles] == [
+        ("a-developer", ("a", "*")),
+        ("b-developer", ("b", "*")),
+    ]
+    assert user[2]["roles"] == ["a-developer", "b-developer"]
+
+
+@pytest.mark.parametrize("namespace", ["prod", "*", "a/b", "生产" * 30])
+@pytest.mark.parametrize("preset", PRESETS)
+def test_presets_have_valid_roles_that_turn_on_no_approval(preset: str, namespace: str) -> None:
+    """Any namespace gives a valid role name, and no preset administers or approves."""
+    role = role_of(preset, namespace)
+    assert re.fullmatch(r"[\w.-]{1,64}", role.name, re.ASCII)
+    assert {*role.grants[0].actions} == {*PRESETS[preset]} - {"admin", "config-approve"}
+
+
+def test_a_preset_does_not_use_a_role_that_was_changed() -> None:
+    """A role of the preset's name with other rights is neither given nor overwritten."""
+    state = AccessState(roles={"a-viewer": Role("a-viewer", (Grant("*", "*", ("admin",)),))})
+    form = {"name": ["eve"], "preset": ["viewer"], "namespaces": ["a"]}
+    wanted = AccessForm("users", "", "add", form, "ann")
+    asked: Any = Administration()
+    with pytest.raises(InvalidArgumentError, match="other rights"):
+        asyncio.run(change(wanted, asked, renderers()["en"], 0, bytes, state))
+    assert asked.asked == []

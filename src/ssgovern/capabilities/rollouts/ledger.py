@@ -89,8 +89,12 @@ class RolloutLedger:
         await self._write(item, kept, version, {})
 
     async def changed_since(self, namespace: str, since_ms: int) -> list[Rollout]:
-        """Return the newest rollout of each service, if it is active or has changed since then."""
-        listed = await (await self._items()).items(f"{NEWEST}{_digest(namespace)}/")
+        """Return the newest rollout of each service, if it is active or has changed since then.
+
+        An empty `namespace` stands for all.
+        """
+        prefix = f"{NEWEST}{_digest(namespace)}/" if namespace else NEWEST
+        listed = await (await self._items()).items(prefix)
         wanted = [
             each
             for each in listed

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ssgovern.api.http.console.error_texts import fault
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
 from ssgovern.capabilities.rules.checking.source import read_yaml
@@ -216,3 +217,44 @@ def test_an_entry_has_its_weights_in_one_field() -> None:
     assert typed in [forms.shown(each, rule) for each in fields]
     with pytest.raises(InvalidArgumentError, match="write name=weight"):
         forms.filled(fields, rule, {"forward": "a=90, b"})
+
+
+@pytest.mark.parametrize(
+    ("route", "rate", "expected"),
+    [
+        ("GET /stock/{id}", "1", ("/stock/{id}", "1/s")),
+        ("GET /stock/<int:id>/<path:rest>", "10.4/s", ("/stock/{id}/{rest:path}", "11/s")),
+        ("GET /a/:id, GET /b", "0.5", (["/a/{id}", "/b"], "30/m")),
+        ("GET /a:b", "1,200/s", ("/a:b", "1200/s")),
+    ],
+)
+def test_a_form_takes_what_the_console_prints(route: str, rate: str, expected: Any) -> None:
+    """A route with its method, and a bare or measured rate, become a valid limit."""
+    text = submitted(HEAD + "rules: [{rate: 5/s}]\n", path=route, rate=rate)
+    [rule] = json.loads(check_text(text).canonical)["rules"]
+    assert (rule["match"]["path"], rule["rate"], rule["match"]["method"]) == (*expected, "GET")
+
+
+@pytest.mark.parametrize(
+    ("changes", "name", "chinese"),
+    [
+        ({"rate": "lots"}, "rate", "应为速率"),
+        ({"rate": "0"}, "rate", "要拒绝所有调用"),
+        ({"burst": "x"}, "burst", "的整数"),
+        ({"path": "/a, b"}, "path", "路径须以 / 开头"),
+        ({"path": "GET /a, POST /b"}, "path", "各建一条规则"),
+        ({"method": "?"}, "method", "HTTP 方法"),
+        ({"at": "calee"}, "at", "是否想写 'callee'"),
+        ({"concurrency": "3"}, None, "只能填写一个"),
+        ({"rate": ""}, None, "请填写 QPS 阈值"),
+    ],
+)
+def test_an_error_has_its_field_and_a_translation(
+    changes: dict[str, str], name: str | None, chinese: str
+) -> None:
+    """An error is traced to the form's field, unless it concerns several."""
+    with pytest.raises(InvalidArgumentError) as refused:
+        check_text(submitted(HEAD + "rules: [{name: a, rate: 5/s}]\n", **changes))  # type: ignore[arg-type]
+    field = forms.field_at(forms.FORMS["limit"], refused.value)
+    assert (field and field.name) == name
+    assert chinese in fault("zh", refused.value)

@@ -6,14 +6,16 @@ admins cannot remove their own admin rights, so at least one admin can always lo
 
 from __future__ import annotations
 
+import re
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.api.http.console.presets import PRESETS, role_of
 from ssgovern.api.http.console.rendering import Renderer, clock
 from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.controller.access import ADMIN, AccessState, Grant
+from ssgovern.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.service.access import check_password, role_names
 from ssgovern.service.access_audit import NEW_PASSWORD, grants_text
@@ -93,7 +95,7 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValue
 
 def noted(wanted: AccessForm, state: AccessState) -> list[Changed]:
     """Return a change's fields for the audit log, without secrets."""
-    roles = ", ".join(wanted.form.get("roles", ()))
+    roles = ", ".join(_roles(wanted))
     match wanted.kind, wanted.action:
         case "users", "add":
             named = [("name", "", wanted.value("name"))]
@@ -127,11 +129,14 @@ async def change(
     renderer: Renderer,
     now_ms: int,
     random_bytes: Callable[[int], bytes],
+    state: AccessState = EMPTY_ACCESS,
 ) -> FormResult:
     """Apply a change. Validation errors name the offending field."""
     _check_not_oneself(wanted, renderer)
     kind, name, action, form, _ = wanted
-    roles = form.get("roles", ())
+    roles = _roles(wanted)
+    if kind == "users" and action in ("add", "roles") and wanted.value("preset") in PRESETS:
+        await _make_roles(wanted, administration, renderer, state)
     match kind, action:
         case "users", "add" | "password":
             password = next(iter(form.get("password", ())), "")
@@ -163,6 +168,37 @@ async def change(
         case _:
             raise NotFoundError(renderer.say("not_found_text"))
     return FormResult(renderer.say(f"did_{kind[:-1]}_{action}", name=name))
+
+
+def _roles(wanted: AccessForm) -> list[str]:
+    of_preset = [each.name for each in _preset_roles(wanted)]
+    # With a preset, the form for a new user hides its ticks, so they must give nothing.
+    ticked = () if of_preset and wanted.action == "add" else wanted.form.get("roles", ())
+    return list(dict.fromkeys([*ticked, *of_preset]))
+
+
+def _preset_roles(wanted: AccessForm) -> list[Role]:
+    preset, names = wanted.value("preset"), re.split(r"[,，、\s]+", wanted.value("namespaces"))
+    return [role_of(preset, each) for each in dict.fromkeys(names) if each and preset in PRESETS]
+
+
+async def _make_roles(
+    wanted: AccessForm, administration: AccessAdministration, renderer: Renderer, state: AccessState
+) -> None:
+    """Create the missing roles of a form's preset."""
+    roles = _preset_roles(wanted)
+    if not 0 < len(roles) <= limits.ACCESS_ROLES_EACH_MAX:
+        sentence = renderer.say("name_namespaces", n=limits.ACCESS_ROLES_EACH_MAX)
+        raise InvalidArgumentError(sentence, field="namespace")
+    for role in roles:
+        # An admin may have changed the role, which would then give other rights than the form says.
+        if state.roles.get(role.name, role) != role:
+            sentence = renderer.say("preset_differs", name=role.name)
+            raise InvalidArgumentError(sentence, field="namespace")
+    for role in roles:
+        if role.name not in state.roles:
+            grants = [(each.namespace, each.service, each.actions) for each in role.grants]
+            await administration.set_role(role.name, grants)
 
 
 async def change_own_password(

@@ -9,8 +9,7 @@ header that other origins cannot send.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 from urllib.parse import urlencode
 
@@ -44,8 +43,11 @@ from ssgovern.api.http.console.calls import (
     table_query_of,
     user_of,
 )
-from ssgovern.api.http.console.extensions import MenuEntry, extensions
+from ssgovern.api.http.console.connecting import NodePorts
+from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import Streams
+from ssgovern.api.http.console.menu import menu_of
+from ssgovern.api.http.console.presets import PRESETS
 from ssgovern.api.http.console.query_cache import QueryCache
 from ssgovern.api.http.console.rendering import (
     View,
@@ -56,7 +58,7 @@ from ssgovern.api.http.console.rendering import (
     service_url,
     wrapped,
 )
-from ssgovern.api.http.console.site import Page, Site, action_response, html
+from ssgovern.api.http.console.site import OverviewPart, Page, Site, action_response, html
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.console.texts import LANGUAGES
 from ssgovern.api.http.port.proxies import ProxySettings
@@ -72,6 +74,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import SHARDS, Reach, ServiceKey
+from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access, Principal
 from ssgovern.service.audit import Changed
 from ssgovern.version import __version__
@@ -91,7 +94,6 @@ _HEADERS = {
     "cache-control": "no-store",
 }
 _CONSOLE_HEADER = "x-ss-govern-console"
-_MENU = ("cluster", "sessions", "events", "audit", "access")
 _KEPT_BY_PICKER = ("q", "text", "sort", "attention", "kind", "range", "until", "from", "to", "zone")
 """The parameters that still make sense in another namespace."""
 _RECENT = 8
@@ -144,7 +146,9 @@ class Console:
         wall_ms: Callable[[], int],
         gate: ConsoleGate | None = None,
         outside: ProxySettings | None = None,
+        ports: NodePorts | None = None,
     ) -> None:
+        self._ports = ports or NodePorts()
         self._backend = backend
         self._outside = outside or ProxySettings()
         self._gate = gate
@@ -193,6 +197,8 @@ class Console:
         site.page(
             _HOME, Page("overview", self._overview, self._of_overview, wait_ms=_OVERVIEW_WAIT_MS)
         )
+        guide = Page("connect", self._connect, self._of_connect, menu="services", namespaces="one")
+        site.page("/connect", guide)
         site.page("/services", Page("services", self._services, search, namespaces="any"))
         site.page(
             "/services/{namespace}/{group}/{service}",
@@ -247,6 +253,8 @@ class Console:
         page = self._site.pages.find(call.path)
         if page is not None:
             _check_method(call, page.by_method)
+            if call.path == _HOME and not is_granted(call, "read") and (menu := menu_of(call.who)):
+                return Response(status_code=303, headers={"location": menu[0].url})
             return await self._page(page.by_method["GET"], named(call, page.names))
         found = self._site.handlers.find(call.path)
         if found is None:
@@ -260,7 +268,7 @@ class Console:
         handler = found.by_method["GET" if call.method == "HEAD" else call.method]
         return await handler(named(call, found.names))
 
-    def _failed(self, call: ConsoleCall, error: SsGovernError) -> Response:
+    def _failed(self, call: ConsoleCall, error: SsGovernError, picker: str = "") -> Response:
         """Return an error page."""
         problem, _ = refusal(error)
         is_missing = isinstance(error, NotFoundError)
@@ -270,6 +278,7 @@ class Console:
             headline=headline,
             text=call.renderer.fault(error),
             live="",
+            picker=picker,
             **self._frame(call, ""),
         )
         return html(text, problem.status)
@@ -279,9 +288,16 @@ class Console:
         call = call._replace(queries=self._queries.within(page.wait_ms / 1000.0))
         is_named = "ns" in call.query
         call, chosen = await self._in_namespace(page, call)
-        view = await service_frame.view_of(self._site, page, call)
         of_service = service_frame.frame_of(self._site, page, call)
         is_list = bool(chosen) and not (of_service or call.names)
+        picker = await self._picker(page, call, chosen) if is_list else ""
+        try:
+            view = await service_frame.view_of(self._site, page, call)
+        except PermissionDeniedError as error:
+            if not (picker and _wants_page(call)):
+                raise
+            # The user may have the right in another namespace.
+            return self._failed(call, error, picker)
         # Another tab can change the cookies, so the stream names the language and the namespace.
         query = {**call.query, "lang": call.renderer.language} | ({"ns": chosen} if chosen else {})
         address = f"/live{call.path}?"
@@ -294,7 +310,8 @@ class Console:
             **self._frame(call, page.template, "services" if of_service else page.menu),
             of_service=of_service,
             chosen=chosen,
-            picker=await self._picker(page, call, chosen) if is_list else "",
+            picker=picker,
+            namespace=(await self._site.namespaces.chosen(call)).name,
             **page.also(call),
         )
         response = html(text)
@@ -338,7 +355,7 @@ class Console:
         return {
             "page": page,
             "here": menu or page,
-            "nav": _nav(may_read=is_granted(call, "read")),
+            "nav": menu_of(call.who),
             "who": call.renderer.say("open_access") if call.who is None else call.who.name,
             "can_log_out": call.who is not None,
             "has_password": not hashed.startswith(SIGNED_ON),
@@ -370,7 +387,12 @@ class Console:
 
     async def _overview(self, call: ConsoleCall) -> View:
         renderer, reach = call.renderer, self._reach(call)
-        parts = {id_: await make(call) for id_, make in self._site.overview_parts.items()}
+        async with TaskGroup() as tasks:
+            making = {
+                id_: tasks.create_task(_part_or_fault(make, call))
+                for id_, make in self._site.overview_parts.items()
+            }
+        parts = {id_: each.result() for id_, each in making.items()}
         bad = [reason for each in parts.values() for reason in each.bad]
         notes = [reason for each in parts.values() for reason in each.notes]
         view = views.overview(renderer, self._summary.within(reach), bad, notes)
@@ -381,14 +403,24 @@ class Console:
         )
         return view
 
-    def _of_overview(self, _call: ConsoleCall) -> dict[str, object]:
-        return {"parts": list(self._site.overview_parts)}
+    def _of_overview(self, call: ConsoleCall) -> dict[str, object]:
+        is_empty = not self._summary.within(self._reach(call)).lines
+        parts = list(self._site.overview_parts)
+        return {"parts": parts, "is_empty": is_empty, **self._of_connect(call)}
+
+    async def _connect(self, call: ConsoleCall) -> View:
+        lines = self._summary.within(self._reach(call)).of_namespace(call.query["ns"])
+        return View({"arrived": views.arrived(call.renderer, lines)})
+
+    def _of_connect(self, call: ConsoleCall) -> dict[str, object]:
+        return {"ports": self._ports, "asked_host": call.headers.get("host", "")}
 
     async def _services(self, call: ConsoleCall) -> View:
         reach, filters = self._reach(call), table_query_of(call)
         wanted = filters.q.strip()
         found = await call.queries.instances(wanted, filters.ns, reach) if wanted else None
-        return views.services(call.renderer, self._summary.within(reach), filters, found)
+        flags = [flag for find in self._site.service_flags for flag in await find(call)]
+        return views.services(call.renderer, self._summary.within(reach), filters, found, flags)
 
     async def _sessions(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")
@@ -431,7 +463,9 @@ class Console:
         self._check(call, "read", key)
         filters, renderer = table_query_of(call), call.renderer
         found = await views.read_service(self._backend, key, filters)
-        view = views.service(renderer, self._summary, key, found, filters)
+        summary = self._summary.within(self._reach(call))
+        may_write = self._site.allows(call, "write", key)
+        view = views.service(renderer, summary, key, found, filters, may_write=may_write)
         recent = await call.queries.events(_TIMELINE, key)
         nothing = renderer.say("timeline_none")
         view.pieces["timeline"] = event_views.timeline(renderer, "timeline", recent, nothing)
@@ -441,7 +475,9 @@ class Console:
         return view
 
     def _of_service(self, call: ConsoleCall) -> dict[str, object]:
-        return {"key": key_of(call), "filters": table_query_of(call)}
+        key = key_of(call)
+        may_write = self._site.allows(call, "write", key)
+        return {"key": key, "filters": table_query_of(call), "may_write": may_write}
 
     async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")
@@ -546,7 +582,14 @@ class Console:
         most = limits.ACCESS_GRANTS_MAX
         days = access_forms.LIFETIMES_DAYS
         page = call.renderer.page(
-            "sheet", s=sheet, lifetimes=days, grants_max=most, built_in=BUILT_IN, actions=ACTIONS
+            "sheet",
+            s=sheet,
+            lifetimes=days,
+            grants_max=most,
+            built_in=BUILT_IN,
+            actions=ACTIONS,
+            presets=PRESETS,
+            namespaces=await self._site.namespaces.listed(call),
         )
         return html(page)
 
@@ -563,6 +606,7 @@ class Console:
             call.renderer,
             self._wall_ms(),
             self._backend.runtime.random_bytes,
+            self._access_state(),
         )
         call.queries.forget_access()
         return action_response(done.message, done.secret)
@@ -605,12 +649,14 @@ class Console:
 # --- checks -------------------------------------------------------------------------------
 
 
-@cache
-def _nav(*, may_read: bool) -> tuple[MenuEntry, ...]:
-    """Return the entries of the menu."""
-    first = (entry for each in extensions() for entry in each.menu_entries if may_read)
-    names = ("services", *(each.menu for each in extensions() if each.menu), *_MENU)
-    return (MenuEntry("overview", "/"), *first, *(MenuEntry(name, f"/{name}") for name in names))
+async def _part_or_fault(
+    make: Callable[[ConsoleCall], Awaitable[OverviewPart]], call: ConsoleCall
+) -> OverviewPart:
+    """Build a part of the Overview. A part that fails must not hide the others."""
+    try:
+        return await make(call)
+    except SsGovernError as error:
+        return OverviewPart(notes=[call.renderer.fault(error)])
 
 
 def _remember(response: Response, cookie: str, value: str) -> None:

@@ -1,11 +1,12 @@
 """Chinese translations of error messages.
 
-A translation is selected by the error's code and fields, never by its message. Errors without one
-stay in English.
+A translation is selected by the error's code and fields. The many errors of input share one code,
+so theirs are selected by message. Errors without a translation stay in English.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from ssgovern.api.http.console.texts import Language
@@ -50,6 +51,50 @@ An error uses the first template whose placeholders it can all fill from its fie
 """
 
 
+OF_INPUT: Mapping[str, str] = {
+    r"line (\d+), column (\d+): (.*)": "第 {0} 行第 {1} 列：{2}",
+    r"not valid (\w+): line (\d+), column (\d+): (.*)": "第 {1} 行第 {2} 列的 {0} 语法有误（{3}）",
+    r"not valid (\w+): (.*)": "{0} 语法有误（{1}）",
+    r"expected (.*?), found (.*)": "应为{0}，实际为 {1}",
+    r"a rate, such as (.*) or (.*)": "速率，例如 {0} 或 {1}",
+    r"a duration with its unit, such as (.*) or (.*)": "带单位的时长，例如 {0} 或 {1}",
+    r"a size, such as (.*) or (.*)": "大小，例如 {0} 或 {1}",
+    r"a share from 0% to 100%": " 0% 到 100% 的比例",
+    r"a whole number from (\d+) to (\d+)": " {0} 到 {1} 的整数",
+    r"an address or a network, such as (.*)": "地址或网段，例如 {0}",
+    r"a date such as (.*) or (.*)": "日期，例如 {0} 或 {1}",
+    r"an HTTP method": " HTTP 方法",
+    r"up to 64 letters, digits and (.*)": "最多 64 个英文字母、数字和 {0}",
+    r"unknown field: (.*)": "未知字段：{0}",
+    r"unknown value (.*?): (.*)": "未知的值 {0}：{1}",
+    r"did you mean (.*)\?": "是否想写 {0}？",
+    r"allowed are (.*)": "可用的有 {0}",
+    r"('[\w-]+') is missing": "缺少 {0}",
+    r"('[\w-]+') and ('[\w-]+') exclude each other: .*": "{0} 和 {1} 只能填写一个",
+    r"a limit needs 'rate', .*": "请填写 QPS 阈值（rate）或并发数（concurrency）",
+    r"to reject every call, .*": "要拒绝所有调用，请将并发数设为 0，或使用开关",
+    r"there is another rule (.*): rename one": "已有同名规则 {0}：请换一个名称",
+    r"(.*) can never match: a path starts with '/'": "{0} 无法匹配：路径须以 / 开头",
+    r"routes with different methods .*": "方法不同的接口需要各建一条规则",
+    r"(.*): write name=value.*": "{0}：请写成 名称=值",
+    r"(.*) is no step: .*": "{0} 不是有效的步骤：请写成 5%,confirm,50%",
+    r"name either the new version or an item": "新版本和配置项须填写且只能填写一个",
+    r"the shares must rise, .*": "比例须逐步增大，100% 须在最后",
+    r"\w+ (.*): spaces, '\*' and '\?' are not allowed": "{0}：名称中不能有空格、* 和 ?",
+    r"([\w.\[\]-]+): (.*)": "{0}：{1}",
+}
+"""Translations of whole messages, or of their parts. Each group is translated in turn."""
+_INPUT_CHARS_MAX = 1_000
+_DEPTH_MAX = 5
+
+
+def _of_input(text: str, depth: int = _DEPTH_MAX) -> str:
+    for pattern, chinese in OF_INPUT.items() if depth else ():
+        if found := re.fullmatch(pattern, text):
+            return chinese.format(*(_of_input(each, depth - 1) for each in found.groups()))
+    return text
+
+
 def fault(language: Language, error: SsGovernError) -> str:
     """Return an error's message, translated if possible."""
     for text in IN_CHINESE.get(error.code, ()) if language == "zh" else ():
@@ -57,4 +102,7 @@ def fault(language: Language, error: SsGovernError) -> str:
             return text.format_map(error.fields)
         except KeyError:
             continue
+    is_input = error.code == ErrorCode.INVALID_ARGUMENT and len(error.message) <= _INPUT_CHARS_MAX
+    if language == "zh" and is_input:
+        return _of_input(error.message)
     return error.message

@@ -81,6 +81,11 @@ class ConsoleExtension(NamedTuple):
     """Entries that follow Overview, for users who have the right `read` somewhere."""
     only_tabs: Callable[[ServiceKey], tuple[str, ...]] = lambda _: ()
     """Returns the tabs that suit a callee that is no service, such as a database; else nothing."""
+    menu_rights: tuple[tuple[str, str, str], ...] = ()
+    """`menu` is shown to users who have one of these rights in some namespace; if empty, to all.
+
+    Each is an action, a group and a service. Empty names stand for any.
+    """
 
 
 @cache

@@ -35,6 +35,7 @@ STILL_WAITING = "still waiting for the nodes to respond"
 
 _TIMEOUT_S = limits.CONSOLE_TIMEOUT_MS / 1000.0
 _FRESH_S = limits.CONSOLE_PERIOD_MS / 1000.0 * 0.6
+_SIDE_FRESH_S = 5.0
 
 
 class Instances(NamedTuple):
@@ -206,6 +207,23 @@ class QueryCache:
     def forget(self, cache_key: tuple[object, ...]) -> None:
         """Invalidate one cached result."""
         self._results.pop(cache_key, None)
+
+    async def briefly(
+        self, cache_key: tuple[object, ...], ask: Callable[[], Awaitable[T]]
+    ) -> T | SsGovernError:
+        """Like `fetch`, for a side issue: it is asked less often, and a slow answer is an error.
+
+        A page that mostly shows the registry then stays live while a collector hangs.
+        """
+
+        async def in_time() -> T:
+            try:
+                async with asyncio.timeout(2 * _TIMEOUT_S):
+                    return await ask()
+            except TimeoutError:
+                raise UnavailableError("a node or collector did not answer in time") from None
+
+        return await self.fetch(cache_key, in_time, fresh_s=_SIDE_FRESH_S)
 
     async def fetch(
         self,

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import logging
 import re
+import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -18,6 +19,7 @@ from jinja2 import BytecodeCache, ChoiceLoader, Environment, PackageLoader, Stri
 from jinja2.bccache import Bucket
 from markupsafe import Markup
 
+from ssgovern import limits
 from ssgovern.api.http.console.assets import Assets
 from ssgovern.api.http.console.error_texts import fault
 from ssgovern.api.http.console.extensions import extensions
@@ -25,6 +27,7 @@ from ssgovern.api.http.console.texts import LANGUAGES, TEXTS, Language, say
 from ssgovern.capability import as_component
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
+from ssgovern.model.copies import home_site
 from ssgovern.transport.worker_queue import WorkerQueue
 
 log = logging.getLogger("ssgovern.http")
@@ -126,15 +129,19 @@ class Renderer:
             "clock": clock,
             "number": number,
             "part": part,
+            "shell": shlex.quote,
         }
         self._environment.globals |= {
             "t": self.say,
+            "translated": self.fault,
             "lang": language,
             "asset": assets.address,
             "service_url": service_url,
             "instance_url": instance_url,
             "dom_id": dom_id,
             "instance_id": instance_id,
+            "home_site": home_site,
+            "weight_max": int(limits.WEIGHT_MAX),
         }
         for each in extensions():
             if each.template_globals:

@@ -15,6 +15,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, key_of
 from ssgovern.api.http.console.namespaces import Namespaces
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.summary import ClusterSummary
+from ssgovern.api.http.console.views import ServiceFlag
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import Access
@@ -22,6 +23,9 @@ from ssgovern.transport.worker_queue import WorkerQueue
 
 Handler = Callable[[ConsoleCall], Awaitable[Response]]
 """Handles any request other than a live page: a form, a fragment or an action."""
+
+
+_REASONS_MAX = 3
 
 
 def _nothing(_call: ConsoleCall) -> dict[str, object]:
@@ -67,9 +71,17 @@ class ServicePanel(NamedTuple):
 class OverviewPart(NamedTuple):
     """A capability's part of the first page, and its reasons why not all is well."""
 
-    html: Markup
+    html: Markup = Markup()
     bad: Sequence[str] = ()
     notes: Sequence[str] = ()
+
+
+def reasons(found: Sequence[tuple[str, str]]) -> list[str]:
+    """Return the first few (sentence, URL) pairs as links for an `OverviewPart`."""
+    links: list[str] = [Markup('<a href="{1}">{0}</a>').format(*e) for e in found[:_REASONS_MAX]]
+    if more := found[_REASONS_MAX:]:
+        links[-1] += f" +{len(more)}"
+    return links
 
 
 class Site:
@@ -94,12 +106,18 @@ class Site:
         """The panels that capabilities add to a service's page, by their element ids."""
         self.overview_parts: dict[str, Callable[[ConsoleCall], Awaitable[OverviewPart]]] = {}
         """The functions that build the live parts of the first page, by their element ids."""
+        self.service_flags: list[Callable[[ConsoleCall], Awaitable[Sequence[ServiceFlag]]]] = []
+        """The functions that find services that need attention. They must not raise."""
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 
     def page(self, path: str, page: Page) -> None:
         """Add a live page."""
         self.pages.add("GET", path, page)
+
+    def allows(self, call: ConsoleCall, action: str, key: ServiceKey) -> bool:
+        """Whether the caller has a right to a service."""
+        return self.access is None or self.access.allows(call.who, action, key)
 
     def on(self, method: str, path: str, handler: Handler) -> None:
         """Add a form, fragment or action. Actions post to `/do/…`, previews to `/review/…`."""

@@ -21,6 +21,7 @@ from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console.rates import Rates
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, LogPosition, NodeId, Reach, ServiceKey, ShardId, shard_of
+from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -68,6 +69,7 @@ class ClusterSummary:
         self._remote: list[ServiceCounts] = []
         self._lines: list[ServiceCounts] | None = []
         self._names: list[str] = []
+        self._linked: set[str] = set()
         self._within: OrderedDict[Reach, list[ServiceCounts]] = OrderedDict()
         """A cache of the services that are visible under each set of access patterns (`Reach`)."""
         self.is_whole = True
@@ -274,10 +276,16 @@ class ClusterSummary:
 
     @property
     def lines(self) -> list[ServiceCounts]:
-        """All services, in the order of their names."""
+        """All services but the platform's own, in the order of their names."""
         if self._lines is None:
             lines = [line for _, each in self._shards.values() for line in each]
             lines += [line for line in self._remote if _shard(line) not in self._shards]
+            self._linked = {e.key.namespace for e in lines if e.key.group == LINK_REPORTS_GROUP}
+            lines = [
+                each
+                for each in lines
+                if each.key.group != LINK_REPORTS_GROUP and each.key.namespace != SYSTEM_NAMESPACE
+            ]
             lines.sort(key=_KEY)
             self._lines = lines
             self._names = []
@@ -299,6 +307,11 @@ class ClusterSummary:
                 index = bisect_left(lines, after, lo=index)
             self._names = names
         return self._names
+
+    def linked_namespaces(self) -> list[str]:
+        """Return the namespaces to which another site is linked, whatever the user's rights."""
+        _ = self.lines
+        return sorted(self._linked)
 
     def of_namespace(self, namespace: str) -> list[ServiceCounts]:
         """Return the services of one namespace, or all services if `namespace` is empty."""

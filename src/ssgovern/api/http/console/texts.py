@@ -139,6 +139,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "Protection is keeping {n} overdue sessions from expiring",
         "{n} 个会话本应过期，现被保护机制保留",
     ),
+    "why_unchecked": ("{what} could not be checked: {why}", "无法检查{what}：{why}"),
     "why_moves_one": ("{n} shard is being moved", "{n} 个分片正在迁移"),
     "why_moves": ("{n} shards are being moved", "{n} 个分片正在迁移"),
     "why_no_instances_one": ("{n} service has no available instance", "{n} 个服务没有可用实例"),
@@ -175,11 +176,35 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     ),
     "attention_more": ("All {n} of them", "查看全部 {n} 个"),
     "no_services": ("No services yet", "还没有服务"),
-    "no_services_text": (
-        "Register one from a shell on this machine, and it will appear here:",
-        "在本机终端注册一个，它会自动出现在这里：",
+    "connect": ("Connect a service", "接入服务"),
+    "connect_waiting": (
+        "Waiting for the first service. It appears here as soon as it registers.",
+        "正在等待第一个服务，它注册后会立即显示在这里。",
     ),
-    "or_http": ("or from any language, over HTTP:", "或者用任何语言通过 HTTP："),
+    "connect_arrived": ("Registered:", "已注册："),
+    "connect_spring": (
+        "Spring Cloud, with ss-govern-spring-boot-starter",
+        "Spring Cloud，使用 ss-govern-spring-boot-starter",
+    ),
+    "connect_nacos": (
+        "Nacos clients, unchanged: Spring Cloud Alibaba, Dubbo",
+        "Nacos 客户端，无需改代码：Spring Cloud Alibaba、Dubbo",
+    ),
+    "connect_nacos_off": (
+        "This node's Nacos port is off. Restart the node with:",
+        "本节点未开启 Nacos 端口。请这样重启节点：",
+    ),
+    "connect_python": ("Python", "Python"),
+    "connect_other": ("Any other program", "其他任何程序"),
+    "connect_http": ("or over HTTP:", "或者通过 HTTP："),
+    "connect_local": (
+        "Only this machine can reach {addresses}. To open a port, see docs/production.md.",
+        "只有本机能访问 {addresses}。开放端口的方法见 docs/production.zh-CN.md。",
+    ),
+    "connect_token": (
+        "Programs need a token, which an admin makes under Access: put it in place of TOKEN.",
+        "程序需要令牌，由管理员在“访问控制”中创建：请用它替换 TOKEN。",
+    ),
     "namespaces": ("Namespaces", "命名空间"),
     "namespace": ("Namespace", "命名空间"),
     "group": ("Group", "分组"),
@@ -241,6 +266,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "name": ("Name", "名称"),
     "traffic": ("In traffic", "可用情况"),
     "revision": ("Revision", "修订"),
+    "none_need_attention": ("No service needs attention", "没有需要关注的服务"),
     "no_match": ("No service or instance matches", "没有匹配的服务或实例"),
     "no_match_text": (
         (
@@ -262,6 +288,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "Reset {id} to the weight and metadata that it registered with?",
         "让 {id} 恢复注册时的权重和元数据？",
     ),
+    "set_weight": ("Set", "设置"),
+    "change_at_home": ("A copy: change it in site {site}", "副本：请在站点 {site} 更改"),
     "weight_of": ("Weight of {id}", "{id} 的权重"),
     "metadata": ("Metadata", "元数据"),
     "since": ("Registered", "注册时间"),
@@ -567,6 +595,34 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "add_users": ("Add user", "添加用户"),
     "add_tokens": ("New token", "新建令牌"),
     "add_roles": ("New role", "新建角色"),
+    "preset": ("Works as", "身份"),
+    "preset_developer": ("Developer", "开发者"),
+    "preset_developer_text": (
+        "sees everything but secrets; publishes configuration and rules; registers services",
+        "可查看（加密配置除外）、发布配置和规则、注册服务",
+    ),
+    "preset_operator": ("Operator", "运维"),
+    "preset_operator_text": (
+        "also changes instances, starts rollouts, settles transactions, reads secrets",
+        "另可上下线实例、发起灰度发布、处理事务、查看加密配置",
+    ),
+    "preset_viewer": ("Viewer", "只读"),
+    "preset_viewer_text": (
+        "sees everything but secrets, changes nothing",
+        "可查看（加密配置除外），不能更改",
+    ),
+    "preset_none": ("Other", "其他"),
+    "preset_none_text": ("choose roles, such as admin", "自选角色，例如 admin"),
+    "preset_namespaces": ("In these namespaces", "所在命名空间"),
+    "preset_namespaces_hint": (
+        "one, several with commas, or * for all",
+        "一个或多个（逗号分隔），* 表示全部",
+    ),
+    "name_namespaces": ("name 1 to {n} namespaces", "请填写 1 到 {n} 个命名空间"),
+    "preset_differs": (
+        "role {name} exists with other rights: choose Other and tick it, or remove it",
+        "角色 {name} 已存在且权限不同：请选择“其他”并勾选它，或先删除它",
+    ),
     "grants": ("Allows", "允许"),
     "grants_text": (
         (
@@ -659,6 +715,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         ),
         "这是第一个用户，即管理员。此后所有人都必须登录，程序必须使用令牌：没有令牌的连接会被断开。",
     ),
+    "user_enable": ("Enable", "启用"),
+    "user_disable": ("Disable", "禁用"),
     "user_disable_ask": (
         "Disable {name}? The user cannot log in any more, and their tokens are rejected.",
         "禁用 {name}？该用户将无法登录，其令牌也会被拒绝。",

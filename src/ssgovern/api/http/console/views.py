@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import nlargest
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
 from ssgovern import limits
@@ -53,6 +53,17 @@ class TableQuery:
             "first": self.first or "",
         } | other
         return urlencode({name: value for name, value in parameters.items() if value})
+
+
+class ServiceFlag(NamedTuple):
+    """A reason why a service needs attention, other than unavailable instances."""
+
+    namespace: str
+    service: str
+    word: str
+    is_bad: bool = False
+    group: str = ""
+    """Empty if the reason holds for the service in any group."""
 
 
 T = TypeVar("T")
@@ -126,12 +137,6 @@ def node_lines(renderer: Renderer, summary: ClusterSummary) -> list[NodeLine]:
     ]
 
 
-def _server(summary: ClusterSummary) -> str:
-    """Return where this node listens for clients."""
-    cluster = summary.cluster
-    return next((node.address for node in cluster.nodes if node.node_id == cluster.node_id), "")
-
-
 def node_names(summary: ClusterSummary) -> dict[int, str]:
     """Return the names of nodes by their ids."""
     return {node.node_id: node.name or f"node-{node.node_id}" for node in summary.cluster.nodes}
@@ -156,14 +161,17 @@ def overview(
         len(summary.namespaces),
         summary.is_whole,
     )
-    if lines:
-        lacking = [line for line in lines if line.missing]
-        worst = nlargest(ATTENTION, lacking, key=_urgency)
-        more = len(lacking) if len(lacking) > ATTENTION else 0
-        view.pieces["attention"] = renderer.piece("attention", worst, more)
-    else:
-        view.pieces["attention"] = renderer.piece("no_services", _server(summary))
+    view.pieces["arrived"] = arrived(renderer, lines)
+    lacking = [line for line in lines if line.missing]
+    worst = nlargest(ATTENTION, lacking, key=_urgency)
+    more = len(lacking) if len(lacking) > ATTENTION else 0
+    view.pieces["attention"] = renderer.piece("attention", worst, more, bool(lines))
     return view
+
+
+def arrived(renderer: Renderer, lines: Sequence[ServiceCounts]) -> str:
+    """Render the line of the guide that waits for the first services, and then names them."""
+    return renderer.piece("arrived", lines[:ATTENTION], max(0, len(lines) - ATTENTION))
 
 
 def _rounded(value: float | None) -> float | None:
@@ -212,7 +220,9 @@ def _health(
     text = ""
     if level == "good":
         text = (
-            say("good_alone")
+            ""
+            if not summary.is_whole
+            else say("good_alone")
             if alone
             else say("good_cluster", nodes=len(nodes), copies=cluster.copies)
         )
@@ -237,14 +247,23 @@ def services(
     summary: ClusterSummary,
     filters: TableQuery,
     instances: Instances | SsGovernError | None = None,
+    flags: Iterable[ServiceFlag] = (),
 ) -> View:
     """Build one page of the service list, including any instances that the search found."""
+    flagged: dict[tuple[str, str], list[ServiceFlag]] = {}
+    for flag in dict.fromkeys(flags):
+        flagged.setdefault((flag.namespace, flag.service), []).append(flag)
+
+    def flags_of(key: ServiceKey) -> list[ServiceFlag]:
+        named = flagged.get((key.namespace, key.service), ())
+        return [each for each in named if each.group in ("", key.group)]
+
     found = summary.of_namespace(filters.ns)
     if filters.q:
         wanted = filters.q.casefold()
         found = [line for line in found if wanted in line.key.service.casefold()]
     if filters.attention:
-        found = [line for line in found if line.missing]
+        found = [line for line in found if line.missing or flags_of(line.key)]
     found = _ordered(found, filters.sort, _SERVICE_ORDERS)
     view = View()
     first = _first(filters.first, len(found))
@@ -253,15 +272,20 @@ def services(
     add_list(
         view,
         "services",
-        ((dom_id("s", *line.key), renderer.piece("service_row", line)) for line in shown),
+        (
+            (dom_id("s", *line.key), renderer.piece("service_row", line, flags_of(line.key)))
+            for line in shown
+        ),
     )
     view.pieces["found"] = _found(renderer, summary, instances)
     view.pieces["empty"] = (
         renderer.piece("empty", "", "")
         if shown or (isinstance(instances, Instances) and instances.found)
         else renderer.piece("empty", renderer.say("no_match"), renderer.say("no_match_text"))
-        if summary.lines
-        else renderer.piece("empty", renderer.say("no_services"), "", "teach", _server(summary))
+        if filters.q
+        else renderer.piece("empty", renderer.say("none_need_attention"), "")
+        if summary.of_namespace(filters.ns)
+        else renderer.piece("empty", renderer.say("no_services"), "", "/connect")
     )
     return view
 
@@ -386,6 +410,8 @@ def service(
     key: ServiceKey,
     found: ServiceDetail,
     filters: TableQuery,
+    *,
+    may_write: bool = True,
 ) -> View:
     """Build the view of a service and its instances."""
     view = View()
@@ -399,6 +425,8 @@ def service(
         # A read from another node does not return the number of available instances, so take that
         # number from the summary.
         found = replace(found, available=line.available)
+    elif len(found.shown) == found.total:
+        found = replace(found, available=sum(map(is_available, found.shown)))
     names = node_names(summary)
     row = summary.row(found.shard)
     primary = "" if row is None or not row.primary else names.get(row.primary, str(row.primary))
@@ -408,7 +436,9 @@ def service(
         else [names.get(each, str(each)) for each in row.holders if each != row.primary]
     )
     slot = slot_of(*key)
-    view.pieces["facts"] = renderer.piece("facts", key, found, primary, replicas, slot)
+    view.pieces["facts"] = renderer.piece(
+        "facts", key, found, primary, replicas, slot, summary.is_whole
+    )
     view.pieces["pager"] = _pager(
         renderer, service_url(key), filters, found.first, len(found.shown), found.matching
     )
@@ -416,7 +446,10 @@ def service(
         view,
         "instances",
         (
-            (dom_id("i", each.id), renderer.piece("instance_row", key, each, is_available(each)))
+            (
+                dom_id("i", each.id),
+                renderer.piece("instance_row", key, each, is_available(each), may_write),
+            )
             for each in found.shown
         ),
     )

@@ -20,5 +20,9 @@ CONSOLE = ConsoleExtension(
     pages=lambda: here.routes.add,
     texts=TEXTS,
     package=__name__,
+    menu_rights=(
+        ("read", "default", "gateway"),
+        ("config-read", "default", "@gateway/ssg-rules.entry.yaml"),
+    ),
     audit_routes=(("post", "/do/gateway/{namespace}/{group}/{service}/{action}", "gateway_key"),),
 )

@@ -26,7 +26,6 @@ from ssgovern.capabilities.rules.limits import ROUTE_CHARS_MAX
 from ssgovern.capabilities.telemetry.answers import NamedCalls
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.lookups import briefly
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
 from ssgovern.errors import NotFoundError, SsGovernError
@@ -145,7 +144,9 @@ async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figur
         fault = "; ".join(f"{id_}: {reason}" for id_, reason in visit.missing.items())
         return Figures(visit.address, by_route, fault)
 
-    found = await briefly(call, ("entries", key, address, call.who and call.who.credential), ask)
+    found = await call.queries.briefly(
+        ("entries", key, address, call.who and call.who.credential), ask
+    )
     if not isinstance(found, SsGovernError):
         return found
     if found.message == NO_COLLECTOR:

@@ -1,4 +1,4 @@
-"""Rollouts in the console: a panel above a service's tabs, and a tab with its history."""
+"""Rollouts in the console: their list, and a service's panel and history."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ else:
 _API = "/api/v1/namespaces/{namespace}/rollouts/{group}"
 
 CONSOLE = ConsoleExtension(
+    "rollouts",
     pages=lambda: here.pages.add,
     texts=TEXTS,
     package=__name__,
+    menu_rights=(("read", "", ""),),
     audit_routes=(
         ("post", "/do/rollouts/{namespace}/{group}/{service}/start", "rollouts_start"),
         ("post", "/do/rollouts/{namespace}/{group}/{service}/admit", "rollouts_admit"),

@@ -1,4 +1,4 @@
-"""The handlers of the console's panel, tab and actions for rollouts."""
+"""The handlers of the console's list, panel, tab and actions for rollouts."""
 
 from __future__ import annotations
 
@@ -8,8 +8,16 @@ from markupsafe import Markup
 from starlette.responses import Response
 
 from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, key_of, number_of
-from ssgovern.api.http.console.rendering import View
-from ssgovern.api.http.console.site import Page, ServicePanel, Site, action_response
+from ssgovern.api.http.console.rendering import View, wrapped
+from ssgovern.api.http.console.site import (
+    OverviewPart,
+    Page,
+    ServicePanel,
+    Site,
+    action_response,
+    reasons,
+)
+from ssgovern.api.http.console.views import ServiceFlag
 from ssgovern.api.http.request import note_changed
 from ssgovern.capabilities.rollouts import bodies, wording
 from ssgovern.capabilities.rollouts.http import operations_for
@@ -22,12 +30,21 @@ from ssgovern.model import ServiceKey
 _SERVICE = "/rollouts/{namespace}/{group}/{service}"
 _SHOWN_MS = 3_600_000
 """The panel shows an ended rollout for this long."""
+_LISTED_MS = 7 * 86_400_000
+_RUNNING_MAX = 6
+_FOR_PERSON = ("approval", "instances", "cohort", "counts", "winner")
 _FIELDS = ("to", "config", "steps", "sticky", "fail_on", "ignore", "by")
 
 
 def add(site: Site) -> None:
     """Add the pages to a console."""
     site.service_panels["rollout"] = ServicePanel(partial(_panel, site))
+    site.overview_parts["rollouts-running"] = partial(_running, site)
+    site.service_flags.append(partial(_flags, site))
+    site.page(
+        "/rollouts",
+        Page("rollouts_list", partial(_listing, site), menu="rollouts", namespaces="any"),
+    )
     site.page(_SERVICE, Page("rollouts", partial(_history, site), _of_history, tab="rollouts"))
     site.on("POST", f"/do{_SERVICE}/start", partial(_start, site))
     site.on("POST", f"/do{_SERVICE}/admit", partial(_admit, site))
@@ -36,6 +53,62 @@ def add(site: Site) -> None:
 
 def _language(call: ConsoleCall) -> int:
     return int(call.renderer.language == "zh")
+
+
+async def _newest(
+    site: Site, call: ConsoleCall, namespace: str = "", within_ms: int = 0
+) -> list[Rollout] | SsGovernError:
+    """Return the rollouts that the caller may see, if they run or have changed that recently."""
+    reach = None if site.access is None else site.access.reach(call.who, "read")
+    ledger = RolloutLedger(site.backend.cluster_client)
+    ask = partial(ledger.changed_since, namespace, site.backend.runtime.wall_ms() - within_ms)
+    found = await call.queries.briefly(("newest rollouts", namespace, within_ms), ask)
+    if isinstance(found, SsGovernError):
+        return found
+    return [each for each in found if reach is None or reach.matches(each.key)]
+
+
+def _needs_person(rollout: Rollout) -> bool:
+    if rollout.is_over:
+        return False
+    is_stopped = rollout.state in ("proposed", "held", "withdrawn") or rollout.is_on_hold
+    return is_stopped or bool(rollout.problem) or rollout.waits_for in _FOR_PERSON
+
+
+async def _listing(site: Site, call: ConsoleCall) -> View:
+    found = await _newest(site, call, call.query.get("ns", ""), _LISTED_MS)
+    if isinstance(found, SsGovernError):
+        piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
+    else:
+        found.sort(key=lambda each: (each.is_over, not _needs_person(each)))
+        piece = call.renderer.piece("rollout_list", found, wording, _language(call), "")
+    return View({"rollouts": wrapped("rollouts", piece)})
+
+
+async def _running(site: Site, call: ConsoleCall) -> OverviewPart:
+    found, say = await _newest(site, call), call.renderer.say
+    if isinstance(found, SsGovernError):
+        why = call.renderer.fault(found)
+        return OverviewPart(notes=[say("why_unchecked", what=say("rollouts"), why=why)])
+    running = [each for each in found if not each.is_over]
+    if not running:
+        return OverviewPart()
+    waiting = [
+        (say("rollouts_why_waiting", service=each.service), wording.page_of(each.key))
+        for each in filter(_needs_person, running)
+    ]
+    running.sort(key=lambda each: not _needs_person(each))
+    values = running[:_RUNNING_MAX], wording, _language(call), "/rollouts?ns=*"
+    return OverviewPart(call.renderer.piece("rollout_list", *values), notes=reasons(waiting))
+
+
+async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
+    found, word = await _newest(site, call), call.renderer.say("rollouts_waits")
+    return [
+        ServiceFlag(each.key.namespace, each.service, word, group=each.key.group)
+        for each in (() if isinstance(found, SsGovernError) else found)
+        if _needs_person(each)
+    ]
 
 
 async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
@@ -61,7 +134,7 @@ async def _history(site: Site, call: ConsoleCall) -> View:
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
     else:
         piece = call.renderer.piece("rollout_history", found.rollouts, wording, _language(call))
-    return View({"rollouts": Markup('<div id="rollouts">{}</div>').format(piece)})
+    return View({"rollouts": wrapped("rollouts", piece)})
 
 
 def _of_history(call: ConsoleCall) -> dict[str, object]:
@@ -102,6 +175,7 @@ async def _admit(site: Site, call: ConsoleCall) -> Response:
 def _told(call: ConsoleCall, rollout: Rollout) -> Response:
     for kind in ("rollout", "rollouts"):
         call.queries.forget((kind, rollout.key))
+    call.queries.forget(("newest rollouts", "", 0))
     note_changed(call.scope, [(wording.title(rollout), "", rollout.state)])
     language = _language(call)
     return action_response(

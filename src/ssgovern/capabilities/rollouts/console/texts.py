@@ -12,6 +12,17 @@ _DONE = {
 }
 
 TEXTS = {
+    "rollouts": ("Rollouts", "灰度发布"),
+    "rollouts_text": (
+        "Each service's newest rollout of the last seven days. Start one on a service's page.",
+        "各服务最近七天内的最新一次灰度发布。请在服务页面中新建。",
+    ),
+    "rollouts_list_none": ("No rollouts.", "没有灰度发布。"),
+    "rollouts_waits": ("rollout waits", "灰度发布等待处理"),
+    "rollouts_why_waiting": (
+        "The rollout of {service} is waiting for someone",
+        "{service} 的灰度发布正在等待处理",
+    ),
     "tab_rollouts": ("Rollouts", "发布"),
     "telemetry_change_rollout": ("Rollout", "发布"),
     "rollouts_version": ("Version", "版本"),

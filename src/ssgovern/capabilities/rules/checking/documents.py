@@ -79,7 +79,8 @@ def check_text(text: str, first_line: int = 1) -> CheckedDocument:
         document = parse_document(data)
         _check_rules(document, data)
     except RuleSyntaxError as fault:
-        raise fault_at(source.find(fault.path, name=fault.is_name).start, str(fault)) from None
+        spot, path = source.find(fault.path, name=fault.is_name).start, fault.path
+        raise fault_at(spot, str(fault), path=".".join(map(str, path))[:200]) from None
     checked = CheckedDocument(text, source, document, canonical_form(data))
     check_beside(checked, ())
     return checked

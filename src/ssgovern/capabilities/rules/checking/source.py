@@ -83,13 +83,14 @@ class SourceNode:
         return key if name else node
 
 
-def fault_at(spot: Spot, problem: str) -> InvalidArgumentError:
+def fault_at(spot: Spot, problem: str, **fields: str) -> InvalidArgumentError:
     """Return the error for a problem at a place."""
     return InvalidArgumentError(
         f"line {spot.line}, column {spot.column}: {problem}",
         field="content",
         line=spot.line,
         column=spot.column,
+        **fields,
     )
 
 

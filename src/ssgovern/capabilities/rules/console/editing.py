@@ -101,9 +101,31 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
     if "rule" in call.query and name.kind in forms.FORMS:
         position = _number(call.query["rule"])
         rule = _rule_at(call, present.version, position) if present and position else {}
-        fields = [(each, forms.shown(each, rule)) for each in forms.FORMS[name.kind]]
+        given = {} if position else _for_route(call.query.get("route", ""))
+        fields = [(e, given.get(e.name) or forms.shown(e, rule)) for e in forms.FORMS[name.kind]]
         values |= {"position": position, "fields": fields}
     return site.whole(call, "rules_edit", "rules", values)
+
+
+def _for_route(route: str) -> Mapping[str, str]:
+    """Return the first texts of a form for one route, which is named as in telemetry."""
+    if not route:
+        return {}
+    route = route[: rule_limits.ROUTE_CHARS_MAX]
+    return forms.with_routes_split({"name": route, "path": route, "opens": "method"})
+
+
+def _in_form(call: ConsoleCall, kind: str, error: InvalidArgumentError) -> InvalidArgumentError:
+    """Reword an error for a form, whose user has written no YAML: name the field, not a line."""
+    problem = error.message
+    if "line" in error.fields:
+        problem = problem.split(": ", 2 if error.fields.get("path") else 1)[-1]
+    problem = call.renderer.fault(InvalidArgumentError(problem))
+    if (field := forms.field_at(forms.FORMS.get(kind, ()), error)) is None:
+        return InvalidArgumentError(problem)
+    label = call.renderer.say(f"rules_field_{field.name}")
+    sentence = call.renderer.say("rules_field_fault", label=label, problem=problem)
+    return InvalidArgumentError(sentence, input=field.name)
 
 
 async def review(site: Site, call: ConsoleCall) -> Response:
@@ -146,7 +168,9 @@ async def review(site: Site, call: ConsoleCall) -> Response:
         found = found._replace(warnings=tuple(warnings))
     except (InvalidArgumentError, LimitExceededError, RevisionConflictError) as error:
         found = found._replace(error=error)
-    if found.text and (is_form or found.error is None):
+    if is_form and isinstance(found.error, InvalidArgumentError):
+        found = found._replace(error=_in_form(call, opened.kind, found.error))
+    if found.text and found.error is None:
         compared = await work(_ASKER, shown_difference, _text_of(found), found.text)
         found = found._replace(compared=compared)
     is_overtaken = not is_form and found.name == opened and found.version != began

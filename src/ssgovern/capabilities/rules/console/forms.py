@@ -7,6 +7,7 @@ fields survive. Values are not validated here: the whole document is checked aft
 from __future__ import annotations
 
 import json
+import math
 import re
 import unicodedata
 from collections.abc import Mapping
@@ -26,8 +27,12 @@ VERSIONS_MAX = 12
 """The canary form shows a slider for each running version, up to this many versions."""
 _COMMA = re.compile("[,，、]")
 _AMOUNTS = {"rate", "burst", "concurrency", "status", "share"}
-_AMOUNTS |= {"above", "below", "least", "over", "for", "remind"}
+_AMOUNTS |= {"above", "below", "least", "over", "for", "remind", "ratio", "slower", "pause"}
 """The fields in which a Chinese input method's full-width `５％` means `5%`."""
+
+_PER_SECOND = re.compile(r"([0-9]{1,9}(?:,[0-9]{3}){0,2}(?:\.[0-9]{1,9})?)(?:/s)?")
+_ROUTE = re.compile(r"([A-Z]+) +(/.*)")
+_VARIABLE = re.compile(r"<(?:(\w+):)?(\w+)>|(?<=/):(\w+)")
 
 
 class RuleField(NamedTuple):
@@ -51,17 +56,30 @@ _ON = RuleField("on", ("on",), "flag", "true")
 _MATCH = (
     RuleField("caller", ("match", "caller"), "list", "web, app"),
     RuleField("path", ("match", "path"), "list", "/orders/{id}"),
+    RuleField("method", ("match", "method"), "list", "GET, POST"),
 )
 FORMS: Mapping[str, tuple[RuleField, ...]] = {
     "limit": (
         _NAME,
         RuleField("at", ("at",), "choice", "callee", ("callee", "caller", "gateway")),
         *_MATCH,
-        RuleField("rate", ("rate",), example="100/s"),
+        RuleField("rate", ("rate",), example="100/s, 600/m"),
         RuleField("burst", ("burst",)),
         RuleField("concurrency", ("concurrency",)),
         RuleField("by", ("by",), "list", "header:x-user"),
         RuleField("shared", ("shared",), "flag", "false"),
+        _ON,
+    ),
+    "breaker": (
+        _NAME,
+        RuleField("opens", ("level",), "choice", "instance", ("instance", "method", "service")),
+        *_MATCH,
+        RuleField("ratio", ("open-when", "ratio"), example="50%"),
+        RuleField("least", ("open-when", "of-at-least"), example="20"),
+        RuleField("over", ("open-when", "within"), example="10s"),
+        RuleField("slower", ("failure", "slower-than"), example="2s"),
+        RuleField("pause", ("open-for",), example="5s"),
+        RuleField("fallback", ("fallback",)),
         _ON,
     ),
     "switch": (
@@ -149,12 +167,43 @@ def shown(field: RuleField, rule: Plain) -> str:
 
 def filled(fields: tuple[RuleField, ...], rule: Plain, texts: Mapping[str, str]) -> Plain:
     """Return the rule with a submitted form's changes applied. Raises InvalidArgumentError."""
+    texts = with_routes_split(texts)
     for field in fields:
         given = texts.get(field.name, "false" if field.type in ("flag", "section") else "").strip()
         if given != shown(field, rule).strip():
-            value = _value(field, given) if given else None
+            try:
+                value = _value(field, given) if given else None
+            except InvalidArgumentError as error:
+                raise InvalidArgumentError(error.message, field=field.name) from None
             rule = _with(_spelled_out(rule), field.path, value) or {}
     return rule | {"auth": "keys"} if rule.get("auth") == _ANY_KEY else rule
+
+
+def with_routes_split(texts: Mapping[str, str]) -> Mapping[str, str]:
+    """Read paths that are written as telemetry names routes, such as `GET /stock/<int:id>`."""
+    paths = [each.strip() for each in _COMMA.split(texts.get("path", "")[:FIELD_CHARS_MAX])]
+    routes = [_ROUTE.fullmatch(each) for each in paths]
+    if not any(routes):
+        return texts
+    methods = {each[1] if each else "" for each in routes}
+    if len(methods | ({texts.get("method", "").strip().upper()} - {""})) > 1:
+        raise InvalidArgumentError("routes with different methods need a rule each", field="path")
+    templates = (_VARIABLE.sub(_template_of, each[2]) for each in routes if each)
+    return {**texts, "method": methods.pop(), "path": ", ".join(templates)}
+
+
+def _template_of(variable: re.Match[str]) -> str:
+    return f"{{{variable[2] or variable[3]}{':path' * (variable[1] == 'path')}}}"
+
+
+def field_at(fields: tuple[RuleField, ...], error: InvalidArgumentError) -> RuleField | None:
+    """Return the field that an error of `filled`, or of a document's check, is about."""
+    steps = [e for e in str(error.fields.get("path", "")).split(".") if not e.isdecimal()]
+    for field in fields:
+        own = [each for each in field.path if isinstance(each, str)]
+        if field.name == error.fields.get("field") or own in (steps, steps[1:]):
+            return field
+    return None
 
 
 def _spelled_out(rule: Plain) -> Plain:
@@ -163,9 +212,15 @@ def _spelled_out(rule: Plain) -> Plain:
 
 def _value(field: RuleField, given: str) -> Any:
     if len(given) > FIELD_CHARS_MAX:
-        raise InvalidArgumentError(f"{field.name}: at most {FIELD_CHARS_MAX} characters")
+        raise InvalidArgumentError(f"at most {FIELD_CHARS_MAX} characters are allowed")
     if field.name in _AMOUNTS:
         given = unicodedata.normalize("NFKC", given)
+    if field.name == "rate" and (found := _PER_SECOND.fullmatch(given)):
+        # A limit counts whole calls. Rounding up lets a measured rate pass.
+        per_s = float(found[1].replace(",", ""))
+        given = f"{math.ceil(per_s * 60)}/m" if 0 < per_s < 1 else f"{math.ceil(per_s)}/s"
+    if field.name == "ratio" and given.isdecimal():
+        given += "%"
     parts = [each.strip() for each in _COMMA.split(given) if each.strip()]
     match field.type:
         case "flag":

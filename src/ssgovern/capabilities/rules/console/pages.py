@@ -146,6 +146,7 @@ def _table(
         name.kind
         for name in (
             DocumentName(service, "limit"),
+            DocumentName(service, "breaker"),
             DocumentName(service, "switch"),
             DocumentName(service, "alarm"),
             DocumentName(EVERY_SERVICE, "lane", "new"),

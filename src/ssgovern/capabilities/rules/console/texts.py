@@ -89,6 +89,7 @@ TEXTS: dict[str, tuple[str, str]] = {
     ),
     # --- forms
     "rules_new_limit": ("New limit", "新建限流"),
+    "rules_new_breaker": ("New breaker", "新建熔断"),
     "rules_new_switch": ("New switch", "新建开关"),
     "rules_new_lane": ("New lane", "新建泳道"),
     "rules_new_alarm": ("New alarm", "新建告警"),
@@ -99,6 +100,10 @@ TEXTS: dict[str, tuple[str, str]] = {
     "rules_form_limit": (
         "Give a rate or a number of calls at once. Without callers and paths, all requests count.",
         "请填写速率或并发数。不填调用方和路径时，所有请求都计入。",
+    ),
+    "rules_form_breaker": (
+        "Callers pause if too many calls fail. Without callers and paths, all requests count.",
+        "失败的调用过多时，调用方会暂停调用。不填调用方和路径时，所有请求都计入。",
     ),
     "rules_form_switch": (
         "While a switch is on, callers get this answer or their fallback. A new switch is off.",
@@ -116,7 +121,12 @@ TEXTS: dict[str, tuple[str, str]] = {
     "rules_field_caller": ("Only these callers", "仅限这些调用方"),
     "rules_field_path": ("Only these paths", "仅限这些路径"),
     "rules_field_at": ("Enforced by", "执行方"),
-    "rules_field_rate": ("Rate", "速率"),
+    "rules_field_rate": ("Rate", "QPS 阈值"),
+    "rules_field_opens": ("Opens for", "熔断粒度"),
+    "rules_field_ratio": ("Share of failed calls", "异常比例"),
+    "rules_field_slower": ("A call also fails if slower than", "慢调用阈值（最大 RT）"),
+    "rules_field_pause": ("Stays open for", "熔断时长"),
+    "rules_field_fault": ("{label}: {problem}", "{label}：{problem}"),
     "rules_field_burst": ("Burst", "突发量"),
     "rules_field_concurrency": ("Or calls at once", "或并发数"),
     "rules_field_by": ("Count separately by", "分别计数的依据"),
@@ -165,6 +175,7 @@ TEXTS: dict[str, tuple[str, str]] = {
     "rules_choice_network": ("Network traffic", "网络流量"),
     "rules_choice_disk-io": ("Disk traffic", "磁盘读写"),
     "rules_choice_service": ("service", "服务"),
+    "rules_choice_method": ("route", "接口"),
     "rules_choice_route": ("route", "路由"),
     "rules_choice_version": ("version", "版本"),
     "rules_choice_instance": ("instance", "实例"),

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from ssgovern.api.http.console.extensions import ConsoleExtension
 from ssgovern.capability import LazyModule
+from ssgovern.model.names import LINK_REPORTS_GROUP
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.sites.console.pages
@@ -23,6 +24,10 @@ _OWN = {
     "none_text": (
         "To fail over to a cluster in another region, run this in each site:",
         "要故障转移到其他地域的集群，请在每个站点运行：",
+    ),
+    "why_stale": (
+        "Site {site} has not been copied to {namespace} for {time}: failover to it may not work",
+        "站点 {site} 已有 {time} 未同步到 {namespace}：可能无法故障转移",
     ),
     "link": ("Link", "链路"),
     "state": ("State", "状态"),
@@ -46,4 +51,5 @@ CONSOLE = ConsoleExtension(
     pages=lambda: here.pages.add,
     texts={"sites": ("Sites", "站点"), **{f"sites_{key}": text for key, text in _OWN.items()}},
     package=__name__,
+    menu_rights=(("read", LINK_REPORTS_GROUP, "*"),),
 )

@@ -3,17 +3,45 @@
 from __future__ import annotations
 
 from functools import partial
+from urllib.parse import urlencode
 
 from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.rendering import View
-from ssgovern.api.http.console.site import Page, Site
+from ssgovern.api.http.console.rendering import View, age
+from ssgovern.api.http.console.site import OverviewPart, Page, Site, reasons
 from ssgovern.capabilities.sites import status
 from ssgovern.errors import SsGovernError
+from ssgovern.model import ServiceKey
 
 
 def add(site: Site) -> None:
     """Add the page to a console."""
     site.page("/sites", Page("sites", partial(_listing, site), namespaces="one"))
+    site.overview_parts["sites-dead"] = partial(_dead_links, site)
+
+
+async def _dead_links(site: Site, call: ConsoleCall) -> OverviewPart:
+    say, linked = call.renderer.say, site.summary.linked_namespaces()
+    names = tuple(e for e in linked if site.allows(call, "read", ServiceKey(e, status.GROUP, "*")))
+
+    async def ask() -> dict[str, list[status.LinkedSite]]:
+        registry_of = site.backend.cluster_client.registry
+        return {name: await status.linked_sites(await registry_of(name)) for name in names}
+
+    found = await call.queries.briefly(("linked sites", names), ask)
+    if isinstance(found, SsGovernError):
+        why = call.renderer.fault(found)
+        return OverviewPart(notes=[say("why_unchecked", what=say("sites"), why=why)])
+    now_ms = site.backend.runtime.wall_ms()
+    dead = [
+        (
+            say("sites_why_stale", site=each.name, namespace=name, time=age(each.age_ms(now_ms))),
+            f"/sites?{urlencode({'ns': name})}",
+        )
+        for name, sites in found.items()
+        for each in sites
+        if each.age_ms(now_ms) > status.STALE_MS
+    ]
+    return OverviewPart(notes=reasons(dead))
 
 
 async def _listing(site: Site, call: ConsoleCall) -> View:

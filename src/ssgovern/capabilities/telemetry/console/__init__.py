@@ -39,6 +39,7 @@ CONSOLE = ConsoleExtension(
     pages=lambda: here.pages.add,
     texts=TEXTS | trace_texts.TEXTS | frame_texts.TEXTS | log_texts.TEXTS | alarm_texts.TEXTS,
     package=__name__,
+    menu_rights=(("read", "", ""),),
     template_globals=lambda: here.formats.template_globals,
     service_tabs=(
         ServiceTab("calls", of_service, 10),

@@ -15,7 +15,6 @@ from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.api.http.console.site import ServicePanel, Site
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.lookups import briefly
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
 from ssgovern.errors import SsGovernError
@@ -53,7 +52,7 @@ async def _figures(
         )
 
     rights = call.who and call.who.credential
-    found = await briefly(call, (by, key, address, call.renderer.language, rights), render)
+    found = await call.queries.briefly((by, key, address, call.renderer.language, rights), render)
     if not isinstance(found, SsGovernError):
         return found
     fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)

@@ -5,11 +5,8 @@ Invariant: none of them raises for a collector or a node that fails, or waits lo
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
-from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.answers import CollectorList
@@ -17,12 +14,9 @@ from ssgovern.capabilities.telemetry.console.bounds import ITEM, NamespaceBounds
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
-from ssgovern.errors import NotFoundError, SsGovernError, UnavailableError
+from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Reach
 
-T = TypeVar("T")
-
-FRESH_S = 5.0
 _BOUNDS_BYTES_MAX = 64 << 10
 _USUAL_ADDRESS = "127.0.0.1:4318"
 
@@ -32,24 +26,6 @@ class CollectorFacts(NamedTuple):
 
     namespaces: list[str]
     otlp_address: str
-
-
-async def briefly(
-    call: ConsoleCall, cache_key: tuple[object, ...], ask: Callable[[], Awaitable[T]]
-) -> T | SsGovernError:
-    """Like `QueryCache.fetch`, but a slow answer is cached as an error.
-
-    A page that mostly shows the registry then stays live while a collector hangs.
-    """
-
-    async def in_time() -> T:
-        try:
-            async with asyncio.timeout(2 * limits.CONSOLE_TIMEOUT_MS / 1000):
-                return await ask()
-        except TimeoutError:
-            raise UnavailableError("a node or collector did not answer in time") from None
-
-    return await call.queries.fetch(cache_key, in_time, fresh_s=FRESH_S)
 
 
 async def bounds_of(call: ConsoleCall, namespace: str) -> NamespaceBounds:
@@ -65,7 +41,7 @@ async def bounds_of(call: ConsoleCall, namespace: str) -> NamespaceBounds:
             return NamespaceBounds(fault=f"it is secret, or exceeds {_BOUNDS_BYTES_MAX} bytes")
         return read_bounds(content)
 
-    found = await briefly(call, ("bounds", namespace), ask)
+    found = await call.queries.briefly(("bounds", namespace), ask)
     return NamespaceBounds(fault=found.message) if isinstance(found, SsGovernError) else found
 
 
@@ -76,7 +52,7 @@ async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
         service: TelemetryService = site.backend.services["telemetry"]
         return await service.ask(site.backend.cluster_client, CollectorsQuery(since="1m"), None)
 
-    found = await briefly(call, ("collectors",), ask)
+    found = await call.queries.briefly(("collectors",), ask)
     collectors = [] if isinstance(found, SsGovernError) else found.collectors
     reach = _reach_of_any(site, call)
     names = {name for each in collectors for name in each.namespaces}

@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.site import OverviewPart, ServicePanel, Site
+from ssgovern.api.http.console.views import ServiceFlag
 from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.changes.bodies import SystemChanges
@@ -31,7 +32,7 @@ from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.changes import changes_in
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
 from ssgovern.capabilities.telemetry.console.graph import JudgedService
-from ssgovern.capabilities.telemetry.console.lookups import briefly, collector_facts
+from ssgovern.capabilities.telemetry.console.lookups import collector_facts
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, visible_in
 from ssgovern.errors import SsGovernError
@@ -65,6 +66,7 @@ def add(site: Site) -> None:
     """Add the part, the count and the panel to a console."""
     site.service_panels["tm-alarmed"] = ServicePanel(partial(_alarms_of_service, site))
     site.overview_parts["tm-overview"] = partial(_part, site)
+    site.service_flags.append(partial(_flags, site))
     site.on("GET", ALARM_COUNT, partial(_count, site))
 
 
@@ -76,7 +78,7 @@ async def _firing(site: Site, call: ConsoleCall) -> list[ShownAlarm] | SsGovernE
         telemetry = backend.services["telemetry"]
         return await AlarmOperations(telemetry, backend.cluster_client, reach).firing()
 
-    return await briefly(call, ("firing", reach), ask)
+    return await call.queries.briefly(("firing", reach), ask)
 
 
 async def _count(site: Site, call: ConsoleCall) -> Response:
@@ -128,21 +130,44 @@ def _named(namespace: str, service: str) -> str:
     return service if namespace == DEFAULT_NAMESPACE else f"{namespace}/{service}"
 
 
-async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
-    renderer, reach = call.renderer, reach_of(site, call, "read")
+async def _namespaces(site: Site, call: ConsoleCall) -> list[str]:
+    reach = reach_of(site, call, "read")
     known = {DEFAULT_NAMESPACE, *(await collector_facts(site, call)).namespaces}
-    namespaces = sorted(each for each in known if reach is None or visible_in(reach, each))
-    addresses = [PageAddress.of("", {"namespace": each}, {}, ["1m"]) for each in namespaces]
+    return sorted(each for each in known if reach is None or visible_in(reach, each))
 
-    async def cached(ask: Callable[[list[PageVisit]], Awaitable[T]]) -> T | SsGovernError:
-        visits = [PageVisit(site, call, each) for each in addresses[:_NAMESPACES_MAX]]
-        cache_key = ask, reach, call.who and call.who.credential
-        return await briefly(call, cache_key, partial(ask, visits))
 
+async def _asked(
+    site: Site,
+    call: ConsoleCall,
+    namespaces: Sequence[str],
+    ask: Callable[[list[PageVisit]], Awaitable[T]],
+) -> T | SsGovernError:
+    some = tuple(namespaces[:_NAMESPACES_MAX])
+    visits = [PageVisit(site, call, PageAddress.of("", {"namespace": e}, {}, ["1m"])) for e in some]
+    cache_key = ask, some, reach_of(site, call, "read"), call.who and call.who.credential
+    return await call.queries.briefly(cache_key, partial(ask, visits))
+
+
+async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
+    chosen, say = call.query.get("ns"), call.renderer.say
+    namespaces = [chosen] if chosen else await _namespaces(site, call)
+    alarms, troubles = await _firing(site, call), await _asked(site, call, namespaces, _troubles)
+    flags = [
+        ServiceFlag(each.namespace, each.service, each.name, each.level == "critical")
+        for each in (() if isinstance(alarms, SsGovernError) else alarms)
+    ]
+    for at, each in () if isinstance(troubles, SsGovernError) else troubles.found:
+        word, is_bad = say(f"telemetry_is_{each.condition}"), each.condition == "failing"
+        flags.append(ServiceFlag(at.namespace, each.calls.service, word, is_bad))
+    return flags
+
+
+async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
+    renderer, namespaces = call.renderer, await _namespaces(site, call)
     async with TaskGroup() as tasks:
         firing = tasks.create_task(_firing(site, call))
-        judging = tasks.create_task(cached(_troubles))
-        listing = tasks.create_task(cached(_changes))
+        judging = tasks.create_task(_asked(site, call, namespaces, _troubles))
+        listing = tasks.create_task(_asked(site, call, namespaces, _changes))
     alarms, troubles, changes = firing.result(), judging.result(), listing.result()
 
     bad: list[str] = []

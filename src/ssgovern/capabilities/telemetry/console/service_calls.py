@@ -9,6 +9,7 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.capabilities.rules.console.routes import rules_url
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
 from ssgovern.capabilities.telemetry.console import formats, graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
@@ -78,8 +79,13 @@ async def fill(visit: PageVisit) -> None:
     quiet_ms = last_ms if window.until_ms - last_ms >= _QUIET_MS else 0
     rules = rules_url(key)
     kind = service.calls.kind if service else "service"
+    # The advice is about the present, so errors that have ended earlier in the range do not count.
+    lately = (e for e in whole.series[0].points if e.time_ms + whole.step_ms > last_ms - _QUIET_MS)
+    is_failing = bounds.is_failing(total) and any(each.errors for each in lately)
     is_open = bounds.is_failing(total) and await _has_open_breaker(visit, key.service, window)
-    worst, what = _worst_version(versions, bounds), (key, kind, is_open)
+    kinds = [each for each in ("limit", "breaker") if _may_publish(visit, key, each)]
+    worst = _worst_version(versions, bounds)
+    what = key, kind, is_open, is_failing or is_open, bool(kinds)
     visit.show("advice", "advice", total, bounds, waits_for, worst, quiet_ms, rules, *what)
     if kind == "database":
         # A visitor who may not read traces still sees the figures.
@@ -113,7 +119,13 @@ async def fill(visit: PageVisit) -> None:
         charts.append(axis.chart("refused", formats.RATES, {"": refused}))
     visit.show("charts", "service_charts", charts, splits, by, changed, key.service)
     routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
-    visit.show("routes", "routes", key.service, routes.groups, routes.more, kind)
+    offered = kinds if kind == "service" else []
+    visit.show("routes", "routes", key.service, routes.groups, routes.more, kind, rules, offered)
+
+
+def _may_publish(visit: PageVisit, key: ServiceKey, kind: str) -> bool:
+    item = key._replace(service=DocumentName(key.service, kind).item)
+    return visit.site.allows(visit.call, "config-publish", item)
 
 
 async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSeriesList]:

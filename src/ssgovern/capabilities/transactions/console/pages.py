@@ -10,7 +10,7 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, table_query_of
 from ssgovern.api.http.console.rendering import Renderer, View, part
-from ssgovern.api.http.console.site import Page, Site, action_response
+from ssgovern.api.http.console.site import OverviewPart, Page, Site, action_response, reasons
 from ssgovern.api.http.request import note_changed
 from ssgovern.capabilities.transactions.console.texts import problem_text
 from ssgovern.capabilities.transactions.ids import READ, SETTLE
@@ -19,6 +19,7 @@ from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
 _ONE = "/transactions/{namespace}/{transaction}"
+_NAMESPACES_MAX = 50
 
 
 def add(site: Site) -> None:
@@ -29,6 +30,7 @@ def add(site: Site) -> None:
     one = Page("transactions_one", partial(_one, site), _names, menu="transactions")
     site.page(_ONE, one)
     site.on("POST", f"/do{_ONE}/{{action}}", partial(_intervene, site))
+    site.overview_parts["tx-stuck"] = partial(_stuck, site)
 
 
 def template_globals(renderer: Renderer) -> dict[str, object]:
@@ -89,6 +91,33 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
             piece = renderer.piece(f"transactions_{name}", namespace, answer, text)
         view.pieces[f"tx-{name}"] = piece
     return view
+
+
+async def _stuck(site: Site, call: ConsoleCall) -> OverviewPart:
+    say, listed = call.renderer.say, await site.namespaces.listed(call)
+    names = tuple(e for e in listed if site.allows(call, READ, ServiceKey(e, DEFAULT_GROUP, "*")))
+
+    async def ask() -> dict[str, int]:
+        counts = {}
+        for name in names[:_NAMESPACES_MAX]:
+            registry = await site.backend.cluster_client.registry(name)
+            operator = TransactionOperator(registry, limits.CONSOLE_TIMEOUT_MS / 1000)
+            counts[name] = (await operator.unfinished("", 1, only_stuck=True)).stuck
+        return counts
+
+    found = await call.queries.briefly(("stuck", names), ask)
+    if isinstance(found, SsGovernError):
+        why = call.renderer.fault(found)
+        return OverviewPart(notes=[say("why_unchecked", what=say("transactions"), why=why)])
+    stuck = [
+        (
+            say("transactions_why_stuck", n=count, namespace=name),
+            f"/transactions?{urlencode({'ns': name, 'attention': 1})}",
+        )
+        for name, count in found.items()
+        if count
+    ]
+    return OverviewPart(notes=reasons(stuck))
 
 
 async def _one(site: Site, call: ConsoleCall) -> View:

@@ -11,6 +11,8 @@ _OWN = {
         "尚未结束的 Saga、消息以及 TCC、XA、AT 事务。卡住的排在最前。",
     ),
     "search": ("Id, name, resource, row or trace id", "ID、名称、资源、行或调用链 ID"),
+    "why_stuck_one": ("{n} transaction is stuck in {namespace}", "{namespace} 中有 {n} 个事务卡住"),
+    "why_stuck": ("{n} transactions are stuck in {namespace}", "{namespace} 中有 {n} 个事务卡住"),
     "only_stuck": ("Only stuck", "只看卡住的"),
     "counts": ("{n} unfinished, {stuck} stuck", "{n} 个未结束，{stuck} 个卡住"),
     "some": (

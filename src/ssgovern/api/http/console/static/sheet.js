@@ -3,6 +3,8 @@
 (() => {
   "use strict";
   document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
+  // A focused field would hold back the live update that confirms its new value.
+  document.addEventListener("submit", (e) => { if (e.target.matches(".weight")) e.target.querySelector("button").focus(); });
   const sheet = document.getElementById("sheet");
   const keep = document.getElementById("keep-it");
   let opener = "";

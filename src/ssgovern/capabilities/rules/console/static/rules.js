@@ -29,6 +29,12 @@
     // Disable publishing: the displayed diff no longer matches the form.
     if (e.target.closest("#rule-editor")) document.getElementById("publish")?.setAttribute("disabled", "");
   });
+  document.addEventListener("htmx:afterSwap", () => {
+    const wrong = document.querySelector("#review [data-input]")?.dataset.input;
+    for (const el of document.querySelectorAll("#rule-editor input")) {
+      if (el.name === wrong) el.setAttribute("aria-invalid", "true"); else el.removeAttribute("aria-invalid");
+    }
+  });
   document.addEventListener("reset", (e) => {
     for (const el of slidersOf(e.target)) delete el.dataset.set;
     setTimeout(() => showShares(e.target));
