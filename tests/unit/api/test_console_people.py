@@ -28,7 +28,7 @@ Entry = native_pb2.AuditEntry
         (
             Entry(way="console", action="post", target="/do/services/prod/g/a%2Fb/i-1/disable"),
             "Disable i-1 of prod/g/a/b",
-            "停用 prod/g/a/b 的 i-1",
+            "下线 prod/g/a/b 的 i-1",
         ),
         (
             Entry(way="console", action="post", target="/do/shards/7/transfer/2"),

@@ -283,7 +283,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "instance": ("Instance", "实例"),
     "weight": ("Weight", "权重"),
     "decided": ("set by an operator", "由运维人员设置"),
-    "reset": ("Reset", "恢复"),
+    "reset": ("Reset", "重置"),
     "reset_ask": (
         "Reset {id} to the weight and metadata that it registered with?",
         "让 {id} 恢复注册时的权重和元数据？",
@@ -294,11 +294,11 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "metadata": ("Metadata", "元数据"),
     "since": ("Registered", "注册时间"),
     "actions": ("Actions", "操作"),
-    "enable": ("Enable", "启用"),
-    "disable": ("Disable", "停用"),
-    "drain": ("Drain", "排空"),
+    "enable": ("Enable", "上线"),
+    "disable": ("Disable", "下线"),
+    "drain": ("Drain", "摘流下线"),
     "in_traffic": ("in traffic", "可用"),
-    "out_of_service": ("out of service", "已停用"),
+    "out_of_service": ("out of service", "已下线"),
     "unhealthy": ("unhealthy", "不健康"),
     "check_critical": ("check {id} is critical", "检查 {id} 未通过"),
     "check_warning": ("check {id} warns", "检查 {id} 告警"),
@@ -336,18 +336,18 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
             "Take {id} out of service? Subscribers are notified immediately and stop sending it "
             "traffic. It stays disabled until it is enabled, even if it registers again."
         ),
-        "停用 {id}？订阅者会立即得知并不再向它发送流量。即使它重新注册也保持停用，直到有人启用。",
+        "下线 {id}？订阅者会立即得知并不再向它发送流量。即使它重新注册也保持下线，直到有人上线。",
     ),
     "enable_ask": (
         "Put {id} back in service?",
-        "重新启用 {id}？",
+        "重新上线 {id}？",
     ),
     "drain_ask": (
         (
             "Drain {id}? It is taken out of service, then deregistered once every live subscriber"
             " has confirmed."
         ),
-        "排空 {id}？先停用，待所有在线订阅者得知后再注销。",
+        "摘流下线 {id}？先下线，待所有在线订阅者得知后再注销。",
     ),
     "pick": ("Select {id}", "选择 {id}"),
     "pick_all": ("Select all shown", "选择所有显示的实例"),
@@ -362,30 +362,30 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
             "Take {n} instances out of service: {ids}? They stay disabled until they are enabled,"
             " even if they register again."
         ),
-        "停用 {n} 个实例：{ids}？即使重新注册也保持停用，直到有人启用。",
+        "下线 {n} 个实例：{ids}？即使重新注册也保持下线，直到有人上线。",
     ),
     "enable_n_ask": (
         "Put {n} instances back in service: {ids}?",
-        "重新启用 {n} 个实例：{ids}？",
+        "重新上线 {n} 个实例：{ids}？",
     ),
     "drain_n_ask": (
         (
             "Drain {n} instances: {ids}? Each is taken out of service, then deregistered once "
             "every live subscriber has confirmed."
         ),
-        "排空 {n} 个实例：{ids}？先停用，待所有在线订阅者得知后再注销。",
+        "摘流下线 {n} 个实例：{ids}？先下线，待所有在线订阅者得知后再注销。",
     ),
-    "did_disable_n": ("{n} out of service", "已停用 {n} 个"),
-    "did_enable_n": ("{n} back in service", "已启用 {n} 个"),
-    "did_drain_n": ("{n} drained", "已排空 {n} 个"),
+    "did_disable_n": ("{n} out of service", "已下线 {n} 个"),
+    "did_enable_n": ("{n} back in service", "已上线 {n} 个"),
+    "did_drain_n": ("{n} drained", "已摘流下线 {n} 个"),
     "did_reset": ("{id} was reset to its own weight and metadata", "{id} 已恢复自身的权重和元数据"),
     "did_weight": ("{id} has weight {weight}", "{id} 的权重为 {weight}"),
-    "did_enable": ("{id} is back in service", "{id} 已启用"),
-    "did_disable": ("{id} is out of service", "{id} 已停用"),
-    "did_drain": ("{id} is drained", "{id} 已排空"),
+    "did_enable": ("{id} is back in service", "{id} 已上线"),
+    "did_disable": ("{id} is out of service", "{id} 已下线"),
+    "did_drain": ("{id} is drained", "{id} 已摘流下线"),
     "did_drain_changed": (
         "{id} was disabled but not removed: it has registered again or is already gone",
-        "{id} 已停用但未注销：期间它已重新注册，或已不存在",
+        "{id} 已下线但未注销：期间它已重新注册，或已不存在",
     ),
     "did_drain_ports": (
         (
@@ -396,7 +396,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     ),
     "did_drain_not_all": (
         "{id} is out of service and still registered: {n} subscribers have not confirmed",
-        "{id} 已停用但仍注册：{n} 个订阅者尚未确认",
+        "{id} 已下线但仍注册：{n} 个订阅者尚未确认",
     ),
     # --- cluster
     "controller": ("Controller", "控制器"),
@@ -513,7 +513,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "fact_other": ("{shards} changed", "{shards}有变更"),
     "fact_founded": ("The cluster was founded", "集群已建立"),
     "fact_settings": ("The cluster settings changed", "集群设置已更改"),
-    "fact_node_came": ("{nodes} is up", "{nodes} 已上线"),
+    "fact_node_came": ("{nodes} is up", "{nodes} 已启动"),
     "fact_node_gone": ("{nodes} is down", "{nodes} 已失联"),
     "fact_node_lost": (
         "{nodes} has been down too long: its shards are being copied elsewhere",
@@ -567,8 +567,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     ),
     "event_left": ("{id} left with its session", "{id} 随会话离开"),
     "event_unhealthy": ("{id} became unhealthy", "{id} 变为不健康"),
-    "event_out_of_service": ("{id} was taken out of service", "{id} 已停用"),
-    "event_in_service": ("{id} is in service again", "{id} 已重新启用"),
+    "event_out_of_service": ("{id} was taken out of service", "{id} 已下线"),
+    "event_in_service": ("{id} is in service again", "{id} 已重新上线"),
     "event_missed": (
         "Some events are no longer available",
         "发生了一些节点已不记得的事件",
@@ -636,7 +636,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
             "read：查看服务。register：注册自己的实例。write：更改他人的实例。"
             "config-…：配置，配置项的名称写在服务名的位置。"
             "某个角色拥有 config-approve 之处，发布须经他人批准。"
-            "telemetry-…：读取调用链和日志、发送遥测数据、运行采集器。"
+            "telemetry-…：读取链路和日志、发送遥测数据、运行采集器。"
             "admin：管理集群与访问控制。模式中的 * 匹配任意内容。"
         ),
     ),
@@ -810,13 +810,13 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "Set the weight of {id} of {service}",
         "调整 {service} 的 {id} 的权重",
     ),
-    "done_instance_enable": ("Enable {id} of {service}", "启用 {service} 的 {id}"),
-    "done_instance_disable": ("Disable {id} of {service}", "停用 {service} 的 {id}"),
+    "done_instance_enable": ("Enable {id} of {service}", "上线 {service} 的 {id}"),
+    "done_instance_disable": ("Disable {id} of {service}", "下线 {service} 的 {id}"),
     "done_instance_reset": ("Reset {id} of {service}", "重置 {service} 的 {id}"),
-    "done_instance_drain": ("Drain {id} of {service}", "排空 {service} 的 {id}"),
-    "done_instances_enable": ("Enable instances of {service}", "启用 {service} 的多个实例"),
-    "done_instances_disable": ("Disable instances of {service}", "停用 {service} 的多个实例"),
-    "done_instances_drain": ("Drain instances of {service}", "排空 {service} 的多个实例"),
+    "done_instance_drain": ("Drain {id} of {service}", "摘流下线 {service} 的 {id}"),
+    "done_instances_enable": ("Enable instances of {service}", "上线 {service} 的多个实例"),
+    "done_instances_disable": ("Disable instances of {service}", "下线 {service} 的多个实例"),
+    "done_instances_drain": ("Drain instances of {service}", "摘流下线 {service} 的多个实例"),
     "done_node_leave": ("Remove node {node}", "将节点 {node} 移出集群"),
     "done_node_stay": ("Cancel the removal of node {node}", "保留节点 {node}"),
     "done_node_controller": ("Make node {node} controller", "将节点 {node} 设为控制器"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 TEXTS = {
     "gateway": ("Gateway", "网关"),
-    "gateway_search": ("Search entries and consumers", "搜索入口和消费者"),
+    "gateway_search": ("Search entries and consumers", "搜索路由和消费者"),
     "gateway_others": ("Other gateways:", "其他网关："),
     "gateway_stopped": (
         "No gateway follows these rules. Start one:",
@@ -12,14 +12,14 @@ TEXTS = {
     ),
     "gateway_no_match": ("Nothing to show.", "没有可显示的内容。"),
     "gateway_more": ("{n} more: narrow the search.", "还有 {n} 个：请缩小搜索范围。"),
-    "gateway_entries": ("Entries", "入口"),
+    "gateway_entries": ("Entries", "网关路由"),
     "gateway_entries_text": (
         "The first match decides. Entries that name the request's host are tried first.",
-        "第一个匹配的入口生效。写明了请求主机名的入口优先。",
+        "第一个匹配的路由生效。写明了请求主机名的路由优先。",
     ),
     "gateway_entries_none": (
         "Nothing is exposed. An entry lets requests from outside reach a service.",
-        "尚未暴露任何服务。入口让外部请求到达某个服务。",
+        "尚未暴露任何服务。路由让外部请求到达某个服务。",
     ),
     "gateway_to": ("Goes to", "去向"),
     "gateway_access": ("Access", "访问"),
@@ -28,14 +28,14 @@ TEXTS = {
     "gateway_open": ("open", "公开"),
     "gateway_auth_keys": ("API key", "API 密钥"),
     "gateway_auth_jwt": ("token", "令牌"),
-    "gateway_auth_ask": ("asks {service}", "询问 {service}"),
+    "gateway_auth_ask": ("asks {service}", "外部鉴权：{service}"),
     "gateway_auth_addresses": ("addresses", "地址"),
     "gateway_unforwarded": ("Refused or answered by the gateway", "被网关拒绝或由网关应答"),
     "gateway_no_collector": ("no collector is running", "没有运行中的采集器"),
     "gateway_consumers": ("Consumers", "消费者"),
     "gateway_consumers_none": (
         "None yet. A consumer has the API keys that an entry may ask for.",
-        "暂无。消费者持有入口可以要求的 API 密钥。",
+        "暂无。消费者持有路由可以要求的 API 密钥。",
     ),
     "gateway_keys": ("Ids of its keys", "密钥 ID"),
     "gateway_add": ("New consumer", "新建消费者"),
@@ -60,10 +60,10 @@ TEXTS = {
     "gateway_did_remove": ("Removed {name}", "已删除 {name}"),
     "done_gateway_key": ("changed a consumer of {service}", "更改了 {service} 的消费者"),
     # --- the form for entries, in the rules' editor
-    "rules_new_entry": ("New entry", "新建入口"),
+    "rules_new_entry": ("New entry", "新建网关路由"),
     "rules_form_entry": (
         "Without a key, a token or addresses, everyone who reaches the gateway can use the entry.",
-        "不要求密钥、令牌或地址时，任何能访问网关的人都能使用此入口。",
+        "不要求密钥、令牌或地址时，任何能访问网关的人都能使用此路由。",
     ),
     "rules_choice_gateway": ("gateways", "网关"),
     "rules_field_method": ("Only these methods", "仅限这些方法"),

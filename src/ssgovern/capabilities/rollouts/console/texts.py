@@ -23,8 +23,8 @@ TEXTS = {
         "The rollout of {service} is waiting for someone",
         "{service} 的灰度发布正在等待处理",
     ),
-    "tab_rollouts": ("Rollouts", "发布"),
-    "telemetry_change_rollout": ("Rollout", "发布"),
+    "tab_rollouts": ("Rollouts", "灰度发布"),
+    "telemetry_change_rollout": ("Rollout", "灰度发布"),
     "rollouts_version": ("Version", "版本"),
     "rollouts_before": ("Before", "此前"),
     "rollouts_traffic": ("Traffic", "流量"),
@@ -58,8 +58,8 @@ TEXTS = {
         "不经评判，让 {title} 获得全部应得的调用？",
     ),
     "rollouts_history": ("History", "历史"),
-    "rollouts_none": ("This service has had no rollout.", "该服务还没有发布记录。"),
-    "rollouts_new": ("New rollout", "新建发布"),
+    "rollouts_none": ("This service has had no rollout.", "该服务还没有灰度发布记录。"),
+    "rollouts_new": ("New rollout", "新建灰度发布"),
     "rollouts_new_text": (
         (
             "Start it first, and then the new instances. It moves the traffic in steps, and takes "
@@ -68,12 +68,12 @@ TEXTS = {
         "先开始发布，再启动新实例。发布会逐步切换流量；若新版本更差，则自动回滚。",
     ),
     "rollouts_to": ("New version of the instances", "实例的新版本"),
-    "rollouts_config": ("Or an item that has a version on trial", "或一个有试用版本的配置项"),
+    "rollouts_config": ("Or an item that has a version on trial", "或一个有灰度版本的配置项"),
     "rollouts_steps": (
         "Steps; confirm alone is blue-green",
         "步骤；只写 confirm 即蓝绿发布",
     ),
-    "rollouts_sticky": ("Keep a user on one side by", "按此键让用户固定在一侧"),
+    "rollouts_sticky": ("Keep a user on one side by", "分流键"),
     "rollouts_fail_on": ("Also roll back on these alarms", "这些告警触发时也回滚"),
     "rollouts_ignore": ("Signs that this release changes on purpose", "本次发布有意改变的迹象"),
     "rollouts_weights": ("Step the instances' weights too", "同时逐步调整实例权重"),

@@ -18,7 +18,7 @@ else:
 _OWN = {
     "text": (
         "Other clusters whose instances stand by here. The age counts from the last complete copy.",
-        "实例在本站点待命的其他集群。“距上次同步”是链路上次完整读取并复制之后经过的时间。",
+        "实例在本站点待命的其他集群。“距上次同步”是同步任务上次完整读取并复制之后经过的时间。",
     ),
     "none": ("No site is linked", "没有连接其他站点"),
     "none_text": (
@@ -29,7 +29,7 @@ _OWN = {
         "Site {site} has not been copied to {namespace} for {time}: failover to it may not work",
         "站点 {site} 已有 {time} 未同步到 {namespace}：可能无法故障转移",
     ),
-    "link": ("Link", "链路"),
+    "link": ("Link", "同步任务"),
     "state": ("State", "状态"),
     "age": ("Age", "距上次同步"),
     "copies": ("Copied instances", "复制的实例"),

@@ -130,7 +130,7 @@ def _proposals(parts: Iterable[Items], since_ms: int) -> Iterator[Notice]:
                 time_ms=version.published_at_ms,
                 title=(
                     f"{key.namespace}: proposal {version.proposal} for {what} awaits approval",
-                    f"{key.namespace}：{what} 的提议 {version.proposal} 等待审批",
+                    f"{key.namespace}：{what} 的变更申请 {version.proposal} 等待审批",
                 ),
                 lines=_by(version.author, version.comment),
                 path=f"{config_url(key)}#config-waiting",

@@ -131,9 +131,9 @@ def operators_actions(
 def _action(event: Event) -> tuple[str, str, str] | None:
     """Return an event's phrase in English and Chinese, and the option that undoes it."""
     if event.kind is EventKind.OUT_OF_SERVICE:
-        return "disabled", "已停用", "--enable"
+        return "disabled", "已下线", "--enable"
     if event.kind is EventKind.IN_SERVICE:
-        return "enabled", "已启用", "--disable"
+        return "enabled", "已上线", "--disable"
     for each in event.changes:
         if each.name == "weight":
             step = f"{each.before} → {each.after}"

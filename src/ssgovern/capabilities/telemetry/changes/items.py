@@ -109,7 +109,7 @@ def change_of(
     elif version.HasField("audience"):
         done = "put on trial", "开始灰度"
     elif version.restores:
-        done = f"restores #{version.restores}", f"恢复到 #{version.restores}"
+        done = f"restores #{version.restores}", f"回滚到 #{version.restores}"
     else:
         done = "published", "已发布"
     page = f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"

@@ -10,7 +10,7 @@ _OWN = {
         "Unfinished sagas, messages, and TCC, XA and AT transactions. Stuck ones come first.",
         "尚未结束的 Saga、消息以及 TCC、XA、AT 事务。卡住的排在最前。",
     ),
-    "search": ("Id, name, resource, row or trace id", "ID、名称、资源、行或调用链 ID"),
+    "search": ("Id, name, resource, row or trace id", "ID、名称、资源、行或链路 ID"),
     "why_stuck_one": ("{n} transaction is stuck in {namespace}", "{namespace} 中有 {n} 个事务卡住"),
     "why_stuck": ("{n} transactions are stuck in {namespace}", "{namespace} 中有 {n} 个事务卡住"),
     "only_stuck": ("Only stuck", "只看卡住的"),
@@ -52,11 +52,11 @@ _OWN = {
     "row": ("Row", "行"),
     "holder": ("Holder", "持有者"),
     "payload": ("Payload", "载荷"),
-    "trace": ("Trace", "调用链"),
-    "find_traces": ("Find its traces", "查找它的调用链"),
+    "trace": ("Trace", "链路"),
+    "find_traces": ("Find its traces", "查找它的链路"),
     "ended_text": (
         "An ended transaction keeps only its outcome. Its history is in its traces.",
-        "已结束的事务只保留结果，经过记录在调用链中。",
+        "已结束的事务只保留结果，经过记录在链路中。",
     ),
     "unknown": ("This transaction is not known", "没有这个事务"),
     "unknown_text": (
@@ -71,7 +71,7 @@ _OWN = {
     "failures": ("failures: {n}", "已失败 {n} 次"),
     "retry": ("Retry", "重试"),
     "abort": ("Abort", "中止"),
-    "settle": ("Settle", "人工了结"),
+    "settle": ("Settle", "标记为已处理"),
     "ask_retry": ("Send the orders of {id} again now?", "现在重新发送 {id} 的指令？"),
     "ask_abort": ("Undo {id}?", "回滚 {id}？"),
     "ask_settle": (
@@ -88,7 +88,7 @@ _OWN = {
     "state_done": ("done", "已执行"),
     "state_confirmed": ("confirmed", "已确认"),
     "state_skipped": ("skipped", "已跳过"),
-    "state_settled": ("settled", "已人工了结"),
+    "state_settled": ("settled", "已人工处理"),
     "pattern_saga": ("saga", "Saga"),
     "pattern_message": ("message", "消息"),
     "pattern_joined": ("TCC, XA, AT", "TCC、XA、AT"),
@@ -123,11 +123,11 @@ TEXTS = {
     ),
     "role_is_transactions_operator": (
         "reads, retries, aborts and settles transactions",
-        "查看事务及其载荷；重试、中止和人工了结事务",
+        "查看事务及其载荷；重试、中止事务，或将其标记为已处理",
     ),
     "done_retry_transactions": ("Retry the transaction {name}", "重试事务 {name}"),
     "done_abort_transactions": ("Abort the transaction {name}", "中止事务 {name}"),
-    "done_settle_transactions": ("Settle the transaction {name}", "人工了结事务 {name}"),
+    "done_settle_transactions": ("Settle the transaction {name}", "将事务 {name} 标记为已处理"),
     **{f"transactions_{key}": text for key, text in _OWN.items()},
 }
 
