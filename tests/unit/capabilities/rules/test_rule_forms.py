@@ -16,6 +16,7 @@ from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten
 from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.console import forms
 from ssgovern.capabilities.rules.console.rows import follower_rows, written_rules
+from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
 from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.errors import InvalidArgumentError
@@ -47,7 +48,7 @@ SWITCH = "kind: switch\nservice: a\nrules: [{name: s, answer: {json: {b: 1.50, a
 
 def submitted(text: str, index: int = 0, **changes: str) -> str:
     """Return a document after its form was opened, changed and sent as a browser does."""
-    data = json.loads(check_text(text).canonical)
+    data = as_written(check_text(text).canonical)
     fields, rules = forms.FORMS[data["kind"]], written_rules(data)
     texts = {each.name: forms.shown(each, rules[index]) for each in fields} | changes
     sent = {name: each for name, each in texts.items() if each not in ("", "false")}
@@ -231,8 +232,15 @@ def test_an_entry_has_its_weights_in_one_field() -> None:
 def test_a_form_takes_what_the_console_prints(route: str, rate: str, expected: Any) -> None:
     """A route with its method, and a bare or measured rate, become a valid limit."""
     text = submitted(HEAD + "rules: [{rate: 5/s}]\n", path=route, rate=rate)
-    [rule] = json.loads(check_text(text).canonical)["rules"]
+    [rule] = written_rules(as_written(check_text(text).canonical))
     assert (rule["match"]["path"], rule["rate"], rule["match"]["method"]) == (*expected, "GET")
+
+
+def test_a_form_shows_and_keeps_a_path_template() -> None:
+    """The canonical form gives such a path another name, which must not reach forms or the YAML."""
+    text = HEAD + "rules: [{rate: 5/s, match: {path: '/a/{id}'}}]\n"
+    assert submitted(text, rate="7/s") == text.replace("5/s", "7/s")
+    assert "/a/" not in submitted(text, path="")
 
 
 @pytest.mark.parametrize(

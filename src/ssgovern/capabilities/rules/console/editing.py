@@ -10,7 +10,6 @@ is rejected if the edited rule has changed since the form was opened.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import NamedTuple
 from urllib.parse import quote, unquote
@@ -32,6 +31,7 @@ from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import written_rules
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
+from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import OutdatedClient, RuleStore, StoredDocument
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -281,7 +281,7 @@ def _first_text(name: DocumentName) -> str:
 def _data_of(call: ConsoleCall, version: ConfigVersion) -> forms.Plain:
     if not version.compiled:
         raise InvalidArgumentError(call.renderer.say("rules_unreadable"), field="content")
-    data: forms.Plain = json.loads(version.compiled)
+    data: forms.Plain = as_written(version.compiled)
     return data
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -11,6 +10,7 @@ from ssgovern.capabilities.rules.console import forms
 from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import KINDS, RouteRule, Rule, in_order
+from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.language.proxies import unobeyed
 from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
 
@@ -79,7 +79,7 @@ def rule_rows(documents: Sequence[StoredDocument], now_s: float) -> list[RuleRow
     """Return all rules in the order in which they are applied to a call."""
     readable = {each.name.title: each for each in documents if each.document is not None}
     written = {
-        title: written_rules(json.loads(each.version.compiled)) for title, each in readable.items()
+        title: written_rules(as_written(each.version.compiled)) for title, each in readable.items()
     }
     rows = [
         RuleRow(

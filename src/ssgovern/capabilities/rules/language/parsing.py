@@ -77,6 +77,11 @@ def canonical_form(data: object) -> bytes:
     return json.dumps(marked, separators=(",", ":"), sort_keys=True).encode()
 
 
+def as_written(encoded: bytes) -> Any:
+    """Return the data from which `canonical_form` made `encoded`."""
+    return _with_matches(json.loads(encoded), _remove_mark)
+
+
 @lru_cache(maxsize=128)
 def read_canonical(encoded: bytes) -> ReadDocument:
     """Decode a document that `canonical_form` has encoded. Never raises.
@@ -125,6 +130,11 @@ def _mark_templates(match: dict[str, Any]) -> None:
         match[_MARKED_PATH] = match.pop("path")
 
 
+def _remove_mark(match: dict[str, Any]) -> None:
+    if _MARKED_PATH in match:
+        match["path"] = match.pop(_MARKED_PATH)
+
+
 def _unmark_templates(match: dict[str, Any]) -> None:
     def as_plain_text(pattern: object) -> object:
         if not (isinstance(pattern, str) and is_template(pattern)):
@@ -133,7 +143,7 @@ def _unmark_templates(match: dict[str, Any]) -> None:
         return f"{'!' * (body != pattern)}~{'.*'.join(map(re.escape, body.split('*')))}"
 
     if _MARKED_PATH in match:
-        match["path"] = match.pop(_MARKED_PATH)
+        _remove_mark(match)
     elif paths := match.get("path"):
         # A node without templates compiled this match, so its braces are plain text.
         match["path"] = [*map(as_plain_text, paths if isinstance(paths, list) else [paths])]
