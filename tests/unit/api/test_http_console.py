@@ -339,29 +339,29 @@ def test_a_stream_stays_alive_while_other_nodes_hang(monkeypatch: pytest.MonkeyP
     """A page's stream keeps sending while other nodes hang, so it does not appear disconnected."""
     monkeypatch.setattr(live, "_QUIET_S", 0.01, raising=False)
     streams = console_of(Site()).streams
-    told: list[bytes] = []
+    events: list[bytes] = []
+    answered, left = asyncio.Event(), asyncio.Event()
 
     async def make() -> View:
-        await asyncio.sleep(0.1)
-        return View({"a": str(len(told))})
+        """The other nodes answer only after three keep-alives."""
+        await answered.wait()
+        answered.clear()
+        return View({"a": str(len(events))})
 
     async def receive() -> Message:
-        await asyncio.Event().wait()
-        raise AssertionError("it is never set")
+        await left.wait()
+        return {"type": "http.disconnect"}
 
     async def send(message: Message) -> None:
-        told.append(message.get("body", b""))
+        if body := message.get("body"):
+            events.append(body.split(b"\n")[0].removeprefix(b"event: "))
+        if events[-3:] == [b"tick"] * 3:
+            answered.set()
+        if events.count(b"set") == 2:
+            left.set()
 
-    async def listen() -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(0.9):
-                await streams.run(make, "", receive, send)
-
-    asyncio.run(listen())
-    events = [each.split(b"\n")[0].removeprefix(b"event: ") for each in told[1:]]
-    first, second = [at for at, name in enumerate(events) if name == b"set"][:2]
-    assert first >= 2
-    assert second - first >= 3
+    asyncio.run(asyncio.wait_for(streams.run(make, "", receive, send), 60.0))
+    assert re.match(rb"((tick ){3,}set ){2}", b" ".join([*events, b""]))
 
 
 class Watchman:
