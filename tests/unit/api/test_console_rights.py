@@ -147,9 +147,8 @@ def test_every_role_and_right_there_is_can_be_chosen(language: Language) -> None
     assert renderer.piece("roles", BUILT_IN.values(), [])
     for kind in ("users", "roles"):
         sheet = sheet_of(STATE, kind, "", "add")
-        form = renderer.page(
-            "sheet", s=sheet, lifetimes=(), grants_max=9, built_in=BUILT_IN, actions=ACTIONS
-        )
+        choices = {"built_in": BUILT_IN, "actions": ACTIONS, "presets": PRESETS, "namespaces": ()}
+        form = renderer.page("sheet", s=sheet, lifetimes=(), grants_max=9, **choices)
         for value in BUILT_IN if kind == "users" else ACTIONS:
             assert f'value="{value}"' in form
 

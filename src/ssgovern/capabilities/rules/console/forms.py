@@ -215,9 +215,9 @@ def _value(field: RuleField, given: str) -> Any:
         raise InvalidArgumentError(f"at most {FIELD_CHARS_MAX} characters are allowed")
     if field.name in _AMOUNTS:
         given = unicodedata.normalize("NFKC", given)
-    if field.name == "rate" and (found := _PER_SECOND.fullmatch(given)):
+    if field.name == "rate" and (rate := _PER_SECOND.fullmatch(given)):
         # A limit counts whole calls. Rounding up lets a measured rate pass.
-        per_s = float(found[1].replace(",", ""))
+        per_s = float(rate[1].replace(",", ""))
         given = f"{math.ceil(per_s * 60)}/m" if 0 < per_s < 1 else f"{math.ceil(per_s)}/s"
     if field.name == "ratio" and given.isdecimal():
         given += "%"

@@ -54,7 +54,7 @@
     });
     if (!known.length) svg.append(el("text", { class: "wait", x: (W + LEFT) / 2, y: H / 2, "text-anchor": "middle" }, box.dataset.empty));
     const latest = lines.map((p) => p.filter((q) => q[1] !== null).at(-1));
-    svg.setAttribute("aria-label", names.map((n, i) => latest[i] ? `${n} ${short(latest[i][1])}${box.dataset.unit}` : "").join(" "));
+    svg.setAttribute("aria-label", names.map((n, i) => latest[i] ? `${n} ${short(latest[i][1])}${box.dataset.unit}` : "").join(" ").trim() || box.dataset.empty);
     const guide = el("line", { class: "guide", y1: TOP, y2: H - BOTTOM, visibility: "hidden" });
     const label = el("text", { class: "value", y: TOP + 8, visibility: "hidden" });
     svg.append(guide, label);
