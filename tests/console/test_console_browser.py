@@ -346,6 +346,9 @@ def test_a_killed_node_is_seen(
     site.cluster.nodes[3].kill()
     expect(page.locator("#health")).to_contain_text(re.compile("n3"))
     expect(page.locator("#cards")).to_contain_text("2 / 3")
+    page.goto(site.address() + "/cluster")
+    expect(page.locator("#checks")).to_contain_text("node 3 away")
+    expect(page.locator("#members .version").first).to_have_text(ssgovern.__version__)
 
 
 def test_a_node_stays_after_all_and_another_leaves(

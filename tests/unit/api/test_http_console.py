@@ -30,6 +30,7 @@ from ssgovern.api.http.port.app import HttpApp
 from ssgovern.client.registry import Registry
 from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import ShuttingDownError, UnavailableError
+from ssgovern.health.findings import Level, found
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
 from ssgovern.node.config.keys import HttpConfig
 from ssgovern.node.http import NodeBackend
@@ -213,7 +214,36 @@ def test_unwritable_shards_are_reported() -> None:
             status.min_in_sync = 2
             return status
 
-    assert "256 shards reject writes" in ask(TooFew(), "/", headers=HTML).text
+    page = ask(TooFew(), "/", headers=HTML).text
+    assert "Something is broken" in page
+    assert "256 shards below the 2 copies writes need" in page
+
+
+@pytest.mark.parametrize(
+    ("level", "headline"),
+    [("bad", "出现故障"), ("degraded", "需要关注"), ("warning", "需要关注"), ("advice", "一切正常")],
+)
+def test_health_checks_are_shown_with_their_remedies(level: Level, headline: str) -> None:
+    """The Overview and the Cluster page show the findings of `cluster status`, as text."""
+    site = Site()
+    site.findings = (found("settings-differ", level, key="<b>"),)
+    overview, cluster = (ask(site, f"{e}?lang=zh", headers=HTML).text for e in ("/", "/cluster"))
+    assert f"<h2>{headline}</h2>" in overview
+    for page in (overview, cluster):
+        assert "各节点的 &lt;b&gt; 不一致" in page
+        assert "请在每个节点上设置相同的值" in page
+    assert '<td class="version">1.0</td>' in cluster
+
+
+def test_a_team_learns_only_the_verdict_of_health_checks() -> None:
+    """A user who may not open the Cluster page sees no finding on the Overview either."""
+    site = Site()
+    site.findings = (found("settings-differ", "bad", key="tls.ca"),)
+    site.cluster_client = Unreachable()  # type: ignore[assignment]
+    console = Console(site, lambda: 1_000, Watchman(ORDERS))
+    page = ask(site, "/", headers=HTML, console=console).text
+    assert "tell its operators" in page
+    assert "tls.ca" not in page
 
 
 def test_many_services_make_a_small_page() -> None:

@@ -73,6 +73,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnsupportedTypeError,
 )
+from ssgovern.health.findings import Health
 from ssgovern.model import SHARDS, Reach, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access, Principal
@@ -93,6 +94,9 @@ _HEADERS = {
     "permissions-policy": "camera=(), geolocation=(), microphone=()",
     "cache-control": "no-store",
 }
+_HEALTH_AGE_S_MAX = 5.0
+_HEALTH_WAIT_S = 0.5
+"""A later result of the health checks comes with the next live update."""
 _CONSOLE_HEADER = "x-ss-govern-console"
 _KEPT_BY_PICKER = ("q", "text", "sort", "attention", "kind", "range", "until", "from", "to", "zone")
 """The parameters that still make sense in another namespace."""
@@ -392,16 +396,23 @@ class Console:
                 id_: tasks.create_task(_part_or_fault(make, call))
                 for id_, make in self._site.overview_parts.items()
             }
+        health = await self._health(call)
         parts = {id_: each.result() for id_, each in making.items()}
         bad = [reason for each in parts.values() for reason in each.bad]
         notes = [reason for each in parts.values() for reason in each.notes]
-        view = views.overview(renderer, self._summary.within(reach), bad, notes)
+        view = views.overview(renderer, self._summary.within(reach), health, bad, notes)
         view.pieces |= {id_: wrapped(id_, each.html) for id_, each in parts.items()}
         recent = await call.queries.events(_RECENT, reach=reach)
         view.pieces["recent"] = event_views.timeline(
             renderer, "recent", recent, renderer.say("events_none_text")
         )
         return view
+
+    async def _health(self, call: ConsoleCall) -> Health:
+        is_admin = self._gate is None or self._gate.access.is_admin(call.who)
+        return await self._backend.health(
+            is_admin=is_admin, age_s_max=_HEALTH_AGE_S_MAX, wait_s=_HEALTH_WAIT_S
+        )
 
     def _of_overview(self, call: ConsoleCall) -> dict[str, object]:
         is_empty = not self._summary.within(self._reach(call)).lines
@@ -481,7 +492,7 @@ class Console:
 
     async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")
-        return views.cluster(call.renderer, self._summary)
+        return views.cluster(call.renderer, self._summary, await self._health(call))
 
     def _of_cluster(self, _call: ConsoleCall) -> dict[str, object]:
         return {"shards_total": SHARDS}

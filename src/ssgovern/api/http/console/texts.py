@@ -120,21 +120,20 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "{n} of {of} shards have no primary: their services cannot be changed",
         "{of} 个分片中有 {n} 个没有主副本：其中的服务无法更改",
     ),
-    "why_too_few": (
-        "{n} shards reject writes: fewer than {least} copies are in sync",
-        "{n} 个分片拒绝写入：同步副本少于 {least} 份",
+    "why_cluster_bad": (
+        "Some requests to ss-govern itself fail: tell its operators",
+        "ss-govern 自身的部分请求失败：请通知其运维人员",
     ),
-    "why_below": (
-        "{n} shards have fewer copies in sync than configured",
-        "{n} 个分片的同步副本少于要求",
+    "why_cluster_degraded": (
+        "ss-govern itself works, but has a fault that its operators should see",
+        "ss-govern 自身仍可使用，但有故障需要其运维人员处理",
     ),
-    "why_dead": ("Node {node} is down", "节点 {node} 已失联"),
-    "why_silent": ("Node {node} does not answer: {why}", "节点 {node} 无响应：{why}"),
-    "why_controller": (
-        "No controller is reachable: failures will not be repaired",
-        "没有控制器：故障不会被修复",
-    ),
-    "why_refused": ("Node {node} rejects writes: {why}", "节点 {node} 拒绝写入：{why}"),
+    "checks": ("Health checks", "健康检查"),
+    "checks_good": ("good", "正常"),
+    "checks_bad": ("bad", "故障"),
+    "checks_degraded": ("degraded", "有隐患"),
+    "checks_warning": ("warning", "警告"),
+    "checks_advice": ("advice", "建议"),
     "why_protected": (
         "Protection is keeping {n} overdue sessions from expiring",
         "{n} 个会话本应过期，现被保护机制保留",
@@ -599,17 +598,17 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "preset_developer": ("Developer", "开发者"),
     "preset_developer_text": (
         "sees everything but secrets; publishes configuration and rules; registers services",
-        "可查看（加密配置除外）、发布配置和规则、注册服务",
+        "可查看（密文配置除外）、发布配置和规则、注册服务",
     ),
     "preset_operator": ("Operator", "运维"),
     "preset_operator_text": (
         "also changes instances, starts rollouts, settles transactions, reads secrets",
-        "另可上下线实例、发起灰度发布、处理事务、查看加密配置",
+        "另可上下线实例、发起灰度发布、处理事务、查看密文配置",
     ),
     "preset_viewer": ("Viewer", "只读"),
     "preset_viewer_text": (
         "sees everything but secrets, changes nothing",
-        "可查看（加密配置除外），不能更改",
+        "可查看（密文配置除外），不能更改",
     ),
     "preset_none": ("Other", "其他"),
     "preset_none_text": ("choose roles, such as admin", "自选角色，例如 admin"),

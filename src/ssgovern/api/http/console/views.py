@@ -19,7 +19,8 @@ from ssgovern.api.http.console.query_cache import Instances
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 from ssgovern.api.http.console.summary import ClusterSummary, ServiceCounts
 from ssgovern.controller.rows import NOBODY
-from ssgovern.errors import DiskFullError, SsGovernError
+from ssgovern.errors import SsGovernError
+from ssgovern.health.findings import Health
 from ssgovern.model import NodeId, ServiceKey, shard_of, slot_of
 from ssgovern.registry.entries import is_available
 from ssgovern.service.search import SearchText
@@ -146,13 +147,17 @@ def node_names(summary: ClusterSummary) -> dict[int, str]:
 
 
 def overview(
-    renderer: Renderer, summary: ClusterSummary, bad: Sequence[str] = (), notes: Sequence[str] = ()
+    renderer: Renderer,
+    summary: ClusterSummary,
+    health: Health,
+    bad: Sequence[str] = (),
+    notes: Sequence[str] = (),
 ) -> View:
     """Build the overview page. `bad` and `notes` are the capabilities' reasons for its headline."""
     view = View()
     nodes = node_lines(renderer, summary)
     lines = summary.lines
-    view.pieces["health"] = _health(renderer, summary, nodes, [*bad], [*notes])
+    view.pieces["health"] = _health(renderer, summary, health, nodes, [*bad], [*notes])
     view.pieces["cards"] = renderer.piece(
         "cards",
         summary.totals(),
@@ -185,48 +190,33 @@ def _urgency(line: ServiceCounts) -> tuple[bool, float, int]:
 def _health(
     renderer: Renderer,
     summary: ClusterSummary,
+    health: Health,
     nodes: list[NodeLine],
     bad: list[str],
     notes: list[str],
 ) -> str:
     say, cluster = renderer.say, summary.cluster
-    if cluster.shards_unavailable:
-        bad.append(say("why_unavailable", n=cluster.shards_unavailable, of=cluster.shards_total))
-    least = cluster.min_in_sync
-    if refusing := sum(0 < len(row.in_sync) < least for row in summary.rows()):
-        bad.append(say("why_too_few", n=refusing, least=least))
-    alone = len(nodes) <= 1
-    if not alone and not (cluster.controller_id and cluster.controller_heard):
-        bad.append(say("why_controller"))
-    for node in nodes:
-        if not node.live:
-            notes.append(say("why_dead", node=node.name))
-        elif node.why:
-            notes.append(say("why_silent", node=node.name, why=node.why))
-        if node.status is not None and node.status.writes_refused:
-            why = renderer.fault(DiskFullError(node.status.writes_refused))
-            bad.append(say("why_refused", node=node.name, why=why))
-        if node.leaving:
-            notes.append(f"{node.name}: {say('leaving')}")
-    if cluster.shards_below_copies and not alone:
-        notes.append(say("why_below", n=cluster.shards_below_copies))
-    if cluster.moves:
-        notes.append(say("why_moves", n=cluster.moves))
-    if summary.is_whole and (protected := summary.totals().protected):
-        notes.append(say("why_protected", n=protected))
+    findings = health.findings
+    if summary.is_whole:
+        notes += [f"{node.name}: {say('leaving')}" for node in nodes if node.leaving]
+        if cluster.moves:
+            notes.append(say("why_moves", n=cluster.moves))
+        if protected := summary.totals().protected:
+            notes.append(say("why_protected", n=protected))
+    else:
+        # Findings describe the nodes, which this user may not see.
+        findings = ()
+        if health.word != "good":
+            (bad if health.word == "bad" else notes).append(say(f"why_cluster_{health.word}"))
     if empty := sum(1 for line in summary.lines if not line.available):
         notes.append(say("why_no_instances", n=empty))
-    level = "bad" if bad else "attention" if notes else "good"
+    levels = {each.level for each in findings} - {"advice"}
+    level = "bad" if bad or "bad" in levels else "attention" if notes or levels else "good"
     text = ""
-    if level == "good":
-        text = (
-            ""
-            if not summary.is_whole
-            else say("good_alone")
-            if alone
-            else say("good_cluster", nodes=len(nodes), copies=cluster.copies)
-        )
-    return renderer.piece("health", level, say(f"health_{level}"), text, bad + notes)
+    if level == "good" and summary.is_whole:
+        key = "good_cluster" if len(nodes) > 1 else "good_alone"
+        text = say(key, nodes=len(nodes), copies=cluster.copies)
+    return renderer.piece("health", level, say(f"health_{level}"), text, bad + notes, findings)
 
 
 # --- services -----------------------------------------------------------------------------
@@ -466,12 +456,13 @@ def service(
 # --- the cluster --------------------------------------------------------------------------
 
 
-def cluster(renderer: Renderer, summary: ClusterSummary) -> View:
+def cluster(renderer: Renderer, summary: ClusterSummary, health: Health) -> View:
     """Build the view of the cluster's nodes and their shards."""
     view = View()
     nodes = node_lines(renderer, summary)
     names = node_names(summary)
     known = summary.cluster
+    view.pieces["checks"] = renderer.piece("checks", health)
     view.pieces["cluster-facts"] = renderer.piece(
         "cluster_facts",
         known,
@@ -497,7 +488,10 @@ def cluster(renderer: Renderer, summary: ClusterSummary) -> View:
     add_list(
         view,
         "members",
-        ((f"member-{node.id}", renderer.piece("member_row", node)) for node in nodes),
+        (
+            (f"member-{node.id}", renderer.piece("member_row", node, health.versions.get(node.id)))
+            for node in nodes
+        ),
     )
     return view
 
