@@ -115,6 +115,15 @@ def test_lines_of_one_millisecond_keep_their_order(stores: Stores) -> None:
         assert [int(each.body) for each in lines(stores, service)] == list(range(24))
 
 
+def test_a_millisecond_that_spans_many_requests_keeps_its_order(stores: Stores) -> None:
+    """A sender without batching makes a request for each line, and they may arrive in any order."""
+    for number in (each * 7 % 12 for each in range(12)):
+        seen_ns = AT_NS + number * 50_000
+        line = record(str(number), time_unix_nano=AT_NS, observed_time_unix_nano=seen_ns)
+        stores.send("logs", request("single", [line]).SerializeToString())
+    assert [int(each.body) for each in lines(stores, "single")] == list(range(12))
+
+
 def test_a_search_finds_the_newest_lines_wherever_they_are_stored(
     stores: Stores, monkeypatch: pytest.MonkeyPatch
 ) -> None:

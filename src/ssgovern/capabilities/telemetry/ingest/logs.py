@@ -33,6 +33,8 @@ LevelName = Literal["debug", "info", "warning", "error", "fatal"]
 
 SEVERITIES: dict[LevelName, int] = {"debug": 0, "info": 9, "warning": 13, "error": 17, "fatal": 21}
 """The lowest OpenTelemetry severity of each level."""
+_OBSERVED_LATER_US_MAX = (1 << 20) - 1
+"""What fits into a line's id, beside its rank and its request's hash."""
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 """Searches rely on this form of the attributes: `{"name": "value", "other": "value"}`."""
 
@@ -101,7 +103,7 @@ def _severity_in(body: str, attributes: Mapping[str, str]) -> int:
 def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
     """Add the records of an OTLP request. Raises InvalidArgumentError, LimitExceededError."""
     digest = hashlib.sha256(namespace.encode() + b"\0" + body).digest()
-    request_hash, is_timed = hashed(digest) >> 3, True
+    request_hash, is_timed = hashed(digest) >> 23, True
     resources = decode(ExportLogsServiceRequest, body).resource_logs
     batch.check_groups(len(resources))
     for resource in resources:
@@ -125,7 +127,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
         records.sort(key=itemgetter(0, 1))
         first_us, last_us = records[0][0] // 1000, records[-1][0] // 1000
         is_timed = is_timed and first_us > 0
-        for time_ns, _, logger, record in records:
+        for time_ns, seen_ns, logger, record in records:
             batch.check_attributes(len(record.attributes))
             attributes = logger | texts_of(record.attributes, batch.check_attributes)
             time_us = time_ns // 1000
@@ -138,9 +140,11 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch) -> None:
                 attributes.get("ssg.lane", lane),
                 attributes,
             )
-            # Where two requests share a time, the end of one precedes the start of the other.
-            rank = 1 + (time_us == first_us) - (time_us == last_us)
-            add_log(batch, emitter_id, rank << 60 | request_hash, fields, in_lane=bool(lane))
+            # Where requests share a time, observed times order them too. Failing that, the end of
+            # one request precedes the start of the other.
+            later_us = min(max(seen_ns // 1000 - time_us, 0), _OBSERVED_LATER_US_MAX)
+            rank = later_us << 2 | 1 + (time_us == first_us) - (time_us == last_us)
+            add_log(batch, emitter_id, rank << 40 | request_hash, fields, in_lane=bool(lane))
     if is_timed:
         # Only a retry repeats the same lines with the same times.
         batch.receipt = digest[:16], 0
