@@ -1,68 +1,148 @@
-"""An admin gives a colleague one namespace, and the colleague works in it."""
+"""An admin gives a colleague one namespace, and the colleague works in it, in both languages."""
 
 from __future__ import annotations
 
-from pathlib import Path
+import asyncio
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
-from playwright.sync_api import Browser, expect
-from test_console_log_in import ADMIN, READER, Guarded, enter
+import pytest
+from playwright.sync_api import Browser, Page, expect
+from test_console_log_in import ADMIN, READER, Guarded
+from transacting import stuck_transfer
 
+import ssgovern
 import ssgovern.blocking
+from ssgovern.api.http.console.rendering import renderers
+from ssgovern.api.http.console.texts import LANGUAGES, Language
 from ssgovern.capabilities.sites import status
 
+Shot = Callable[[Page, str], None]
+ITEMS = {"others": 4_800, "shop-en": 100, "shop-zh": 100}
+SLOW_MS = 90_000
+"""The Overview reuses what it has checked for some seconds."""
 
-def test_a_colleague_works_in_one_namespace(browser: Browser, tmp_path: Path) -> None:
-    """The colleague is taught to connect, every menu entry opens, and waiting work is listed."""
-    site = Guarded(tmp_path)
-    url = f"http://127.0.0.1:{site.http_port}"
+
+@pytest.fixture(scope="module")
+def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
+    one = Guarded(tmp_path_factory.mktemp("teams"))
+
+    async def fill() -> None:
+        for namespace, count in ITEMS.items():
+            async with connected(one, namespace) as registry:
+                publish = registry.configuration.publish
+                for first in range(0, count, 100):
+                    names = (f"{namespace}-{first + each}.txt" for each in range(100))
+                    await asyncio.gather(*(publish(name, "pool=3\n") for name in names))
+
     try:
-        site.node.start()
-        with (
-            browser.new_context(base_url=url, locale="en-US") as context,
-            ssgovern.blocking.connect(
-                site.node.address, token=site.token, namespace="shop", timeout=60.0
-            ) as shop,
-        ):
-            context.set_default_timeout(90_000)
-            page = context.new_page()
-            enter(page, "admin", ADMIN)
-            page.goto("/access")
-            page.get_by_role("button", name="Add user").click()
-            page.fill("#sheet [name=name]", "olga")
-            page.fill("#sheet [name=password]", READER)
-            page.check("[name=preset][value=operator]")
-            page.get_by_label("In these namespaces").fill("shop")
-            page.get_by_role("button", name="Create").click()
-            expect(page.locator("#users")).to_contain_text("shop-operator")
-            page.get_by_role("button", name="Log out").click()
-            page.wait_for_url("**/login*")
-
-            enter(page, "olga", READER)
-            expect(page.locator("#guide")).to_contain_text(f"-s {site.node.address} -n shop")
-            shop.register("orders", host="127.0.0.1", port=1, version="v1")
-            expect(page.locator("#arrived")).to_contain_text("orders")
-            for link in [each.get_attribute("href") for each in page.locator("nav a").all()[1:]]:
-                answer = page.goto(str(link))
-                assert (answer and answer.status) == 200, link
-                expect(page.locator("#namespace")).to_have_value("shop")
-
-            page.goto("/rules/shop/default/orders/edit?kind=breaker&rule=0&route=GET+/a/{id}")
-            page.fill("[name=ratio]", "150")
-            expect(page.locator("#review")).to_contain_text("Share of failed calls: expected")
-            page.fill("[name=ratio]", "60")
-            page.click("#publish:enabled")
-            expect(page.locator("#rules-table")).to_contain_text("GET /a/{id}")
-
-            page.goto("/rollouts/shop/default/orders")
-            page.fill("[name=to]", "v2")
-            page.click("#rollout-start")
-            dead = status.LinkReport("west-a", started_ms=1).to_instance()
-            shop.register_all([(status.service_of("north"), dead)], group=status.GROUP)
-            expect(page.locator("#rollouts")).to_contain_text("v2")
-            page.goto("/")
-            for text in ("The rollout of orders is waiting", "Site north has not been copied"):
-                expect(page.locator("#health")).to_contain_text(text, timeout=60_000)
-            page.goto("/services?attention=1")
-            expect(page.locator("#services tr")).to_contain_text(["rollout waits"])
+        one.node.start()
+        in_thread(fill())
+        yield one
     finally:
-        site.node.kill()
+        one.node.kill()
+
+
+def connected(guarded: Guarded, namespace: str) -> ssgovern.Registry:
+    address = guarded.node.address
+    return ssgovern.connect(address, token=guarded.token, namespace=namespace, timeout=120.0)
+
+
+def in_thread(work: Coroutine[None, None, None]) -> None:
+    """Playwright occupies this thread's event loop."""
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(asyncio.run, work).result()
+
+
+def enter(page: Page, user: str, password: str) -> None:
+    page.context.clear_cookies()
+    page.goto("/")
+    page.fill("[name=user]", user)
+    page.fill("[name=password]", password)
+    page.keyboard.press("Enter")
+    page.wait_for_selector("nav")
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_colleague_works_in_one_namespace(
+    browser: Browser, guarded: Guarded, language: Language, shot: Shot
+) -> None:
+    """One form makes the user, who is taught to connect, can open all of the menu, changes an item
+    and a weight, sees the work that waits, and sees nothing of other namespaces."""
+    say, namespace, user = renderers()[language].say, f"shop-{language}", f"olga-{language}"
+    url, address = f"http://127.0.0.1:{guarded.http_port}", guarded.node.address
+
+    async def get_stuck() -> None:
+        async with connected(guarded, namespace) as registry:
+            await stuck_transfer(registry)
+
+    with (
+        browser.new_context(base_url=url, locale=language) as context,
+        ssgovern.blocking.connect(
+            address, token=guarded.token, namespace=namespace, timeout=60.0
+        ) as shop,
+    ):
+        context.set_default_timeout(SLOW_MS)
+        page = context.new_page()
+        enter(page, "admin", ADMIN)
+        page.get_by_role("link", name=say("access"), exact=True).click()
+        page.get_by_role("button", name=say("add_users")).click()
+        page.fill("#sheet [name=name]", user)
+        page.fill("#sheet [name=password]", READER)
+        page.check("[name=preset][value=operator]")
+        page.get_by_label(say("preset_namespaces")).fill(namespace)
+        shot(page, f"team-{language}-form")
+        page.click("#sheet menu .primary")
+        expect(page.locator("#users")).to_contain_text(f"{namespace}-operator")
+
+        enter(page, user, READER)
+        expect(page.locator("#guide")).to_contain_text(f"-s {address} -n {namespace}")
+        shot(page, f"team-{language}-empty")
+        shop.register("orders", host="127.0.0.1", port=1, version="v1")
+        expect(page.locator("#arrived")).to_contain_text("orders")
+        for link in [each.get_attribute("href") for each in page.locator("nav a").all()[1:]]:
+            answer = page.goto(str(link))
+            assert (answer and answer.status) == 200, link
+            expect(page.locator("#namespace")).to_have_value(namespace)
+            assert "others" not in page.locator("#namespace").inner_text(), link
+
+        page.goto("/config?ns=*")
+        page.fill("#q", f"{namespace}-42")
+        expect(page.locator("#config tr")).to_have_count(1)
+        page.get_by_role("link", name=f"{namespace}-42.txt").first.click()
+        page.get_by_role("link", name=say("edit"), exact=True).click()
+        page.fill("textarea[name=content]", "pool=4\n")
+        page.click("#check")
+        page.click("#publish")
+        expect(page.locator("#config-content")).to_contain_text("pool=4")
+        assert shop.configuration.get(f"{namespace}-42.txt").text == "pool=4\n"
+        answer = page.goto("/config/others/default/others-42.txt")
+        assert (answer and answer.status) == 403
+
+        page.goto(f"/services/{namespace}/default/orders")
+        page.get_by_role("spinbutton").fill("500")
+        page.keyboard.press("Enter")
+        expect(page.locator("#timeline")).to_contain_text("500")
+        assert [each.weight for each in shop.get("orders")] == [500]
+        shot(page, f"team-{language}-service")
+
+        page.get_by_role("link", name=say("tab_rollouts"), exact=True).last.click()
+        page.fill("[name=to]", "v2")
+        page.click("#rollout-start")
+        expect(page.locator("#rollouts")).to_contain_text("v2")
+        dead = status.LinkReport("west-a", started_ms=1).to_instance()
+        shop.register_all([(status.service_of("north"), dead)], group=status.GROUP)
+        in_thread(get_stuck())
+        page.goto("/")
+        for text in (
+            say("rollouts_why_waiting", service="orders"),
+            say("transactions_why_stuck", n=1, namespace=namespace),
+            "north",
+        ):
+            expect(page.locator("#health")).to_contain_text(text, timeout=SLOW_MS)
+        assert "others" not in page.locator("main").inner_text()
+        shot(page, f"team-{language}-overview")
+        page.goto("/services?attention=1")
+        expect(page.locator("#services tr")).to_contain_text([say("rollouts_waits")])
+        page.goto("/rollouts")
+        expect(page.locator("#rollouts")).to_contain_text("orders")

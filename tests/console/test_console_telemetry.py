@@ -148,6 +148,37 @@ def test_the_first_page_names_trouble_and_undoes_a_change(page: Page, observed: 
     page.locator("#ask").get_by_role("button", name="Undo").click()
     expect(page.locator("#tm-recent")).to_contain_text("db.yaml #3 restores #1")
     assert items.get("@stock/db.yaml").text == "pool: 9"
+
+
+def test_a_failing_service_needs_attention_and_its_route_gets_limits(
+    page: Page, observed: Observed
+) -> None:
+    """Services agrees with the Overview, and a route's row leads to forms that name the route."""
+    stock = Instance(id="stock", host="127.0.0.2", port=80, ephemeral=False)
+    with ssgovern.blocking.connect(observed.node.address, namespace="act", timeout=60.0) as act:
+        act.register_all([("stock", stock), ("quiet", stock)])
+    observed.send(shop(now_ms(), minutes=1, namespace="act"))
+    page.goto("/services?ns=act&attention=1")
+    expect(page.locator("#services tr")).to_have_text([re.compile("stock.*failing", re.IGNORECASE)])
+    # The second limit goes into a document that already has a path template.
+    for kind, field, name in (
+        ("Limit", "rate", "a"),
+        ("Limit", "rate", "b"),
+        ("Breaker", "ratio", "c"),
+    ):
+        page.goto("/telemetry/services/act/stock")
+        row = page.locator("#tm-routes tbody tr").first
+        route = row.locator(".name").inner_text()
+        row.get_by_role("link", name=kind, exact=True).click()
+        page.fill("#rule-editor [name=name]", name)
+        page.fill(f"[name={field}]", "lots")
+        expect(page.locator(f"[name={field}]")).to_have_attribute("aria-invalid", "true")
+        expect(page.locator("#review")).not_to_contain_text("line ")
+        page.fill(f"[name={field}]", "60")
+        page.click("#publish:enabled")
+        expect(page.locator("#rules-table")).to_contain_text(route.partition(" ")[2])
+    page.goto("/rules/act/default/stock/edit?kind=limit&rule=2")
+    expect(page.locator("[name=path]")).to_have_value(route.partition(" ")[2])
     page.goto("/audit")
     expect(page.locator("#audit del").first).to_contain_text("pool: 0")
     page.get_by_label("Up to").fill("2024-05-06T03:00")

@@ -221,7 +221,12 @@ def test_unwritable_shards_are_reported() -> None:
 
 @pytest.mark.parametrize(
     ("level", "headline"),
-    [("bad", "出现故障"), ("degraded", "需要关注"), ("warning", "需要关注"), ("advice", "一切正常")],
+    [
+        ("bad", "出现故障"),
+        ("degraded", "需要关注"),
+        ("warning", "需要关注"),
+        ("advice", "一切正常"),
+    ],
 )
 def test_health_checks_are_shown_with_their_remedies(level: Level, headline: str) -> None:
     """The Overview and the Cluster page show the findings of `cluster status`, as text."""

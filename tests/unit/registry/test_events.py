@@ -6,7 +6,7 @@ import pytest
 from builders import deregistered, ended, registered, session_of, updated
 
 from ssgovern.model import LogPosition, ServiceKey, ShardId
-from ssgovern.registry.entries import Service, StoredInstance
+from ssgovern.registry.entries import StoredInstance
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, InstanceEvent, RecentEvents
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import log_pb2, native_pb2
@@ -16,7 +16,7 @@ HERE = LogPosition(1, 1)
 
 def _entry(size_bytes: int = 10) -> StoredInstance:
     return StoredInstance(
-        Service(ServiceKey("d", "g", "s")),
+        ServiceKey("d", "g", "s"),
         "a",
         b"x" * size_bytes,
         session_of("s"),
