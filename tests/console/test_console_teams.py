@@ -6,10 +6,13 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pytest
 from playwright.sync_api import Browser, Page, expect
+from processes import free_port
 from test_console_log_in import ADMIN, READER, Guarded
 from transacting import stuck_transfer
+from waiting import wait_until
 
 import ssgovern
 import ssgovern.blocking
@@ -26,6 +29,9 @@ SLOW_MS = 90_000
 @pytest.fixture(scope="module")
 def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     one = Guarded(tmp_path_factory.mktemp("teams"))
+    # A rollout needs a collector.
+    one.node.arguments += ("--telemetry-start", "always", "--telemetry-free-bytes", "0")
+    one.node.arguments += ("--telemetry-http-port", str(free_port()), "--telemetry-grpc-port", "0")
 
     async def fill() -> None:
         for namespace, count in ITEMS.items():
@@ -38,6 +44,9 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
     try:
         one.node.start()
         in_thread(fill())
+        url = f"http://127.0.0.1:{one.http_port}/api/v1/namespaces/default/telemetry/services"
+        with httpx.Client(headers={"authorization": f"Bearer {one.token}"}, timeout=60.0) as http:
+            wait_until(lambda: http.get(url).is_success)
         yield one
     finally:
         one.node.kill()
@@ -111,6 +120,7 @@ def test_a_colleague_works_in_one_namespace(
         expect(page.locator("#config tr")).to_have_count(1)
         page.get_by_role("link", name=f"{namespace}-42.txt").first.click()
         page.get_by_role("link", name=say("edit"), exact=True).click()
+        page.wait_for_load_state()
         page.fill("textarea[name=content]", "pool=4\n")
         page.click("#check")
         page.click("#publish")
@@ -127,8 +137,10 @@ def test_a_colleague_works_in_one_namespace(
         shot(page, f"team-{language}-service")
 
         page.get_by_role("link", name=say("tab_rollouts"), exact=True).last.click()
+        page.wait_for_load_state()
         page.fill("[name=to]", "v2")
         page.click("#rollout-start")
+        expect(page.locator("#toasts")).to_contain_text("v2")
         expect(page.locator("#rollouts")).to_contain_text("v2")
         dead = status.LinkReport("west-a", started_ms=1).to_instance()
         shop.register_all([(status.service_of("north"), dead)], group=status.GROUP)

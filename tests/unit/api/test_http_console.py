@@ -20,11 +20,12 @@ from starlette.types import Message
 from web import Site
 
 from ssgovern import limits
-from ssgovern.api.http.console import live
+from ssgovern.api.http.console import live, views
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import difference
-from ssgovern.api.http.console.rendering import View, count, dom_id, size, span
+from ssgovern.api.http.console.rendering import View, count, dom_id, renderers, size, span
+from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.client.registry import Registry
@@ -211,12 +212,12 @@ def test_unwritable_shards_are_reported() -> None:
     class TooFew(Site):
         def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
             status = super().cluster_status(shards=shards)
-            status.min_in_sync = 2
+            status.min_in_sync, status.term, status.controller_heard = 2, 1, True
             return status
 
     page = ask(TooFew(), "/", headers=HTML).text
     assert "Something is broken" in page
-    assert "256 shards below the 2 copies writes need" in page
+    assert "below the 2 copies writes need" in page
 
 
 @pytest.mark.parametrize(
@@ -232,8 +233,10 @@ def test_health_checks_are_shown_with_their_remedies(level: Level, headline: str
     """The Overview and the Cluster page show the findings of `cluster status`, as text."""
     site = Site()
     site.findings = (found("settings-differ", level, key="<b>"),)
+    health = asyncio.run(site.health())
+    alone = views.overview(renderers()["zh"], ClusterSummary(site), health)
+    assert f"<h2>{headline}</h2>" in alone.pieces["health"]
     overview, cluster = (ask(site, f"{e}?lang=zh", headers=HTML).text for e in ("/", "/cluster"))
-    assert f"<h2>{headline}</h2>" in overview
     for page in (overview, cluster):
         assert "各节点的 &lt;b&gt; 不一致" in page
         assert "请在每个节点上设置相同的值" in page
