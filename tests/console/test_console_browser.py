@@ -176,7 +176,7 @@ def test_several_instances_are_changed_at_once(
     expect(page.locator("th[aria-sort]")).to_have_text("Weight")
     registry.update("mail", "mail-2", weight=7.0, any_owner=True)
     # The row moves to its sorted position and stays selected.
-    expect(rows.last.locator("output")).to_have_text("7")
+    expect(rows.last.get_by_role("spinbutton")).to_have_value("7")
     expect(rows.last.get_by_role("checkbox")).to_be_checked()
     expect(picked).to_contain_text("2 selected")
     picked.get_by_role("button", name="Disable").click()
@@ -204,11 +204,11 @@ def test_keyboard_focus_is_preserved(registry: ssgovern.blocking.Registry, open_
     page.keyboard.press("Enter")
     expect(page.locator("#ask")).to_be_visible()
     registry.update("users", "users-2", weight=50.0, any_owner=True)
-    expect(row.locator("output")).to_have_text("50")
+    expect(row.get_by_role("spinbutton")).to_have_value("50")
     page.keyboard.press("Escape")
     expect(row.get_by_role("button", name="Disable")).to_be_focused()
     registry.update("users", "users-2", weight=100.0, any_owner=True)
-    expect(row.locator("output")).to_have_text("100")
+    expect(row.get_by_role("spinbutton")).to_have_value("100")
     expect(row.get_by_role("button", name="Disable")).to_be_focused()
 
 

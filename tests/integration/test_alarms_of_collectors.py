@@ -146,7 +146,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         assert ops.events() == [("errors", "firing"), ("slow", "firing")]
         link = ops.posts[0].document["events"][0]["url"]
         assert link.startswith(f"http://127.0.0.1:{port}/telemetry/alarm?ns=prod&service=orders")
-        wait(lambda: f"bank：tips.switch 的提议 {proposal} 等待审批" in notices())
+        wait(lambda: f"bank：tips.switch 的变更申请 {proposal} 等待审批" in notices())
         assert notices().count("prod：orders.alarm #1 已发布") == 1
         assert "name: shed, on: false" in switches()
         assert switches().count("on: true") == 1
