@@ -72,6 +72,11 @@ class ListedDocument(NamedTuple):
     trial: int
     """The version on trial, or 0."""
 
+    @property
+    def is_of_rollout(self) -> bool:
+        """Whether a rollout wrote the document, and will delete it."""
+        return self.version.author.startswith(ROLLOUT_AUTHOR)
+
 
 class StoredDocument(NamedTuple):
     """The present version of a document."""

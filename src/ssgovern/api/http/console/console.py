@@ -476,7 +476,10 @@ class Console:
         found = await views.read_service(self._backend, key, filters)
         summary = self._summary.within(self._reach(call))
         may_write = self._site.allows(call, "write", key)
-        view = views.service(renderer, summary, key, found, filters, may_write=may_write)
+        steered = await self._site.steered(call, key)
+        view = views.service(
+            renderer, summary, key, found, filters, may_write=may_write, steered=steered
+        )
         recent = await call.queries.events(_TIMELINE, key)
         nothing = renderer.say("timeline_none")
         view.pieces["timeline"] = event_views.timeline(renderer, "timeline", recent, nothing)

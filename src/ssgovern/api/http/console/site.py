@@ -15,7 +15,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, key_of
 from ssgovern.api.http.console.namespaces import Namespaces
 from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.console.summary import ClusterSummary
-from ssgovern.api.http.console.views import ServiceFlag
+from ssgovern.api.http.console.views import UNSTEERED, ServiceFlag, Steered
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import Access
@@ -26,6 +26,10 @@ Handler = Callable[[ConsoleCall], Awaitable[Response]]
 
 
 _REASONS_MAX = 3
+
+
+async def _unsteered(_call: ConsoleCall, _key: ServiceKey) -> Steered:
+    return UNSTEERED
 
 
 def _nothing(_call: ConsoleCall) -> dict[str, object]:
@@ -108,6 +112,8 @@ class Site:
         """The functions that build the live parts of the first page, by their element ids."""
         self.service_flags: list[Callable[[ConsoleCall], Awaitable[Sequence[ServiceFlag]]]] = []
         """The functions that find services that need attention. They must not raise."""
+        self.steered: Callable[[ConsoleCall, ServiceKey], Awaitable[Steered]] = _unsteered
+        """Finds the instances on which a rollout would undo a change. It must not raise."""
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 

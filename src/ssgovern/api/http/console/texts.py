@@ -288,6 +288,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "让 {id} 恢复注册时的权重和元数据？",
     ),
     "set_weight": ("Set", "设置"),
+    "set_by_rollout": ("Set by the rollout", "由灰度发布设置"),
     "change_at_home": ("A copy: change it in site {site}", "副本：请在站点 {site} 更改"),
     "weight_of": ("Weight of {id}", "{id} 的权重"),
     "metadata": ("Metadata", "元数据"),

@@ -7,7 +7,7 @@ depends on the rows shown, not on the registry's size, except for one pass over 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import nlargest
 from typing import Any, NamedTuple, TypeVar
@@ -67,6 +67,14 @@ class ServiceFlag(NamedTuple):
     """Empty if the reason holds for the service in any group."""
 
 
+class Steered(NamedTuple):
+    """The ids of the instances that a rollout keeps disabled, and of those whose weight it sets."""
+
+    disabled: Container[str] = ()
+    weighed: Container[str] = ()
+
+
+UNSTEERED = Steered()
 T = TypeVar("T")
 Orders = Mapping[str, Callable[[T], Any]]
 """Maps each column name to a sort key that puts the most important rows first."""
@@ -402,6 +410,7 @@ def service(
     filters: TableQuery,
     *,
     may_write: bool = True,
+    steered: Steered = UNSTEERED,
 ) -> View:
     """Build the view of a service and its instances."""
     view = View()
@@ -438,7 +447,7 @@ def service(
         (
             (
                 dom_id("i", each.id),
-                renderer.piece("instance_row", key, each, is_available(each), may_write),
+                renderer.piece("instance_row", key, each, is_available(each), may_write, steered),
             )
             for each in found.shown
         ),

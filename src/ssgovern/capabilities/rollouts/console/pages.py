@@ -17,7 +17,7 @@ from ssgovern.api.http.console.site import (
     action_response,
     reasons,
 )
-from ssgovern.api.http.console.views import ServiceFlag
+from ssgovern.api.http.console.views import UNSTEERED, ServiceFlag, Steered
 from ssgovern.api.http.request import note_changed
 from ssgovern.capabilities.rollouts import bodies, wording
 from ssgovern.capabilities.rollouts.http import operations_for
@@ -41,6 +41,7 @@ def add(site: Site) -> None:
     site.service_panels["rollout"] = ServicePanel(partial(_panel, site))
     site.overview_parts["rollouts-running"] = partial(_running, site)
     site.service_flags.append(partial(_flags, site))
+    site.steered = partial(_steered, site)
     site.page(
         "/rollouts",
         Page("rollouts_list", partial(_listing, site), menu="rollouts", namespaces="any"),
@@ -111,14 +112,32 @@ async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
     ]
 
 
-async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
+async def _of_service(
+    site: Site, call: ConsoleCall, key: ServiceKey
+) -> Rollout | SsGovernError | None:
     ledger = RolloutLedger(site.backend.cluster_client)
     found = await call.queries.fetch(("rollout", key), partial(ledger.read, item_of(key)))
-    if isinstance(found, SsGovernError):
-        return call.renderer.piece("rollout_fault", call.renderer.fault(found))
-    if found is None:
+    return found if found is None or isinstance(found, SsGovernError) else found.rollout
+
+
+async def _steered(site: Site, call: ConsoleCall, key: ServiceKey) -> Steered:
+    rollout = await _of_service(site, call, key)
+    if not isinstance(rollout, Rollout):
+        return UNSTEERED  # The panel shows an error.
+    disabled = {
+        id_
+        for id_, version in rollout.disabled.items()
+        if not rollout.is_tidy or version in rollout.kept_out
+    }
+    return Steered(disabled, () if rollout.is_tidy else rollout.weights)
+
+
+async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
+    rollout = await _of_service(site, call, key)
+    if isinstance(rollout, SsGovernError):
+        return call.renderer.piece("rollout_fault", call.renderer.fault(rollout))
+    if rollout is None:
         return Markup()
-    rollout = found.rollout
     is_past = rollout.is_tidy and site.backend.runtime.wall_ms() - rollout.since_ms > _SHOWN_MS
     rights = {each: is_granted(call, f"config-{each}") for each in ("publish", "approve")}
     piece = "rollout_kept_out" if is_past else "rollout_panel"

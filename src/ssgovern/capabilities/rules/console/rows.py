@@ -101,7 +101,8 @@ def canary_rows(
 ) -> list[CanaryRow]:
     """Return the service's canaries.
 
-    If the service has no canary but runs several versions, return a row for a new canary.
+    If the service has no canary but runs several versions, return a row for a new canary. A
+    rollout's canary has no row, because the rollout would undo a change.
     """
     found = [
         CanaryRow(
@@ -120,7 +121,8 @@ def canary_rows(
         name = DocumentName(service, "route")
         version = next((each.version.version for each in documents if each.name == name), 0)
         found = [CanaryRow(name, version, 0, "", "", forms.sides_of(None, running))]
-    return [each for each in found if len(each.sides) > 1]
+    steered = {each.name for each in documents if each.is_of_rollout}
+    return [each for each in found if len(each.sides) > 1 and each.name not in steered]
 
 
 def follower_rows(

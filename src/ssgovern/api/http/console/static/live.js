@@ -22,7 +22,6 @@
   const two = (n) => String(n).padStart(2, "0");
   const hms = (d) => `${two(d.getHours())}:${two(d.getMinutes())}:${two(d.getSeconds())}`;
   function times(root) {
-    for (const el of root.querySelectorAll("[data-origin]")) el.textContent = location.origin;
     for (const el of root.querySelectorAll("[data-zone]")) el.value = new Date().getTimezoneOffset();
     for (const el of root.querySelectorAll("time[data-ms]")) {
       const d = new Date(Number(el.dataset.ms));
@@ -330,23 +329,11 @@
       // Dialog forms show errors next to their fields, and an editor shows that the log-in has ended.
       if (elt.closest("#sheet") || (xhr.status === 401 && hasEdit())) return;
       toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
-      if (elt.matches("input[type=range]")) {
-        elt.value = elt.defaultValue;
-        elt.dispatchEvent(new Event("input", { bubbles: true }));
-      }
     });
   });
   document.addEventListener("htmx:beforeSwap", (e) => {
     // On 401, reload the whole page instead of swapping an error into a table.
     if (e.detail.xhr.status === 401 && !hasEdit()) location.reload();
-  });
-
-  // --- the weight slider shows its value while it moves
-  document.addEventListener("input", (e) => {
-    if (e.target.matches("input[data-shows]")) {
-      const out = byId(e.target.dataset.shows);
-      if (out) out.value = e.target.value;
-    }
   });
 
   // --- keyboard shortcuts and shard squares
