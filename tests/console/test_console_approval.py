@@ -83,6 +83,9 @@ def test_two_people_publish(
     expect(admin.get_by_role("button", name="Approve")).to_have_count(0)
     expect(admin.get_by_role("button", name="Withdraw")).to_be_visible()
 
+    bob.goto("/")
+    waiting = bob.locator("#health").get_by_role("link", name="orders.yaml in prod awaits approval")
+    expect(waiting).to_have_attribute("href", "/config/prod/default/orders.yaml", timeout=90_000)
     bob.goto("/config?ns=prod")
     bob.locator("#config-waiting").get_by_role("link", name="orders.yaml").click()
     expect(bob.locator("#config-proposals ins")).to_contain_text("pool: 3")

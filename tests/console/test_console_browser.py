@@ -347,7 +347,7 @@ def test_a_killed_node_is_seen(
     expect(page.locator("#health")).to_contain_text(re.compile("n3"))
     expect(page.locator("#cards")).to_contain_text("2 / 3")
     page.goto(site.address() + "/cluster")
-    expect(page.locator("#checks")).to_contain_text("node 3 away")
+    expect(page.locator("#checks")).to_contain_text("node 3 (n3, ")
     expect(page.locator("#members .version").first).to_have_text(ssgovern.__version__)
 
 

@@ -137,16 +137,15 @@ def test_an_admin_logs_in_acts_and_logs_out(guarded: Guarded, page: Page) -> Non
 
 
 def test_a_reader_reads_and_is_told_what_is_missing(guarded: Guarded, page: Page) -> None:
-    """A reader sees live pages; actions that need another right fail with a clear error."""
+    """A reader sees live pages, without buttons that need another right."""
     page.goto("/")
     log_in(page, "rita", READER)
     is_at(page, "/")
     page.goto(SERVICE)
     expect(page.locator("#instances")).to_contain_text("orders-1")
     page.wait_for_selector(".live.live")
-    disable(page)
-    expect(page.locator("#toasts .bad")).to_contain_text("rita lacks the right 'write'")
-    assert guarded.is_enabled()
+    expect(page.locator("#instances").get_by_role("button")).to_have_count(0)
+    expect(page.locator("nav")).not_to_contain_text("Audit")
     page.goto("/audit")
     expect(page.locator("main")).to_contain_text("rita lacks the right 'admin'")
 

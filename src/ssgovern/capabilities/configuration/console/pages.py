@@ -21,7 +21,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, ke
 from ssgovern.api.http.console.rendering import Renderer, View
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.console import listing
+from ssgovern.capabilities.configuration.console import listing, overview
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
     ItemQueries,
@@ -97,6 +97,7 @@ def add(site: Site) -> None:
     )
     site.page("/config", items)
     site.namespaces.sources["config"] = partial(items_by_namespace, site)
+    site.overview_parts["config-proposed"] = partial(overview.waiting, site)
     site.page(item, Page("config_item", pages.item, pages.of_item, menu="config"))
     site.on("GET", "/config/edit", pages.form)
     site.on("POST", f"/review{item}", pages.review)

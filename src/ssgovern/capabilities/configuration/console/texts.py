@@ -377,6 +377,10 @@ TEXTS: dict[str, tuple[str, str]] = {
         "显示差异后文本又有更改：请重新查看差异",
     ),
     "proposals": ("Awaiting approval", "等待批准"),
+    "why_proposal": (
+        "A change of {name} in {namespace} awaits approval",
+        "{namespace} 中 {name} 的变更申请等待批准",
+    ),
     "proposal_n": ("Proposal {n}", "变更申请 {n}"),
     "proposal_by": ("by {who}", "申请人：{who}"),
     "proposal_delete": ("deletes the item", "删除该配置项"),
