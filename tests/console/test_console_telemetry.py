@@ -154,12 +154,12 @@ def test_a_failing_service_needs_attention_and_its_route_gets_limits(
     page: Page, observed: Observed
 ) -> None:
     """Services agrees with the Overview, and a route's row leads to forms that name the route."""
-    stock = Instance(id="stock", host="127.0.0.2", port=80, ephemeral=False)
+    stock = Instance(id="stock", host="127.0.0.2", port=80)
     with ssgovern.blocking.connect(observed.node.address, namespace="act", timeout=60.0) as act:
         act.register_all([("stock", stock), ("quiet", stock)])
-    observed.send(shop(now_ms(), minutes=1, namespace="act"))
-    page.goto("/services?ns=act&attention=1")
-    expect(page.locator("#services tr")).to_have_text([re.compile("stock.*failing", re.IGNORECASE)])
+        observed.send(shop(now_ms(), minutes=1, namespace="act"))
+        page.goto("/services?ns=act&attention=1")
+        expect(page.locator("#services tr")).to_have_text([re.compile("stock.*[Ff]ailing.*1 / 1")])
     # The second limit goes into a document that already has a path template.
     for kind, field, name in (
         ("Limit", "rate", "a"),
