@@ -148,6 +148,11 @@ def test_the_first_page_names_trouble_and_undoes_a_change(page: Page, observed: 
     page.locator("#ask").get_by_role("button", name="Undo").click()
     expect(page.locator("#tm-recent")).to_contain_text("db.yaml #3 restores #1")
     assert items.get("@stock/db.yaml").text == "pool: 9"
+    page.goto("/audit")
+    expect(page.locator("#audit del").first).to_contain_text("pool: 0")
+    page.get_by_label("Up to").fill("2024-05-06T03:00")
+    page.get_by_role("button", name="Show").click()
+    expect(page.locator("#audit tr")).to_have_count(0)
 
 
 def test_a_failing_service_needs_attention_and_its_route_gets_limits(
@@ -179,11 +184,6 @@ def test_a_failing_service_needs_attention_and_its_route_gets_limits(
         expect(page.locator("#rules-table")).to_contain_text(route.partition(" ")[2])
     page.goto("/rules/act/default/stock/edit?kind=limit&rule=2")
     expect(page.locator("[name=path]")).to_have_value(route.partition(" ")[2])
-    page.goto("/audit")
-    expect(page.locator("#audit del").first).to_contain_text("pool: 0")
-    page.get_by_label("Up to").fill("2024-05-06T03:00")
-    page.get_by_role("button", name="Show").click()
-    expect(page.locator("#audit tr")).to_have_count(0)
 
 
 def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
