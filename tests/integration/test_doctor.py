@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
+import socket
 import subprocess
+from datetime import UTC, datetime
 from pathlib import Path
 
 from clusters import Cluster, is_whole, until_status
 from forked import run_forked
 from processes import NodeProcess, free_port
 from test_access_of_a_cluster import init
+
+from ssgovern.node.tls.certificates import make_ca
 
 
 def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:
@@ -99,3 +103,13 @@ def test_a_node_with_other_keys_is_named_and_stops_a_rotation(tmp_path: Path) ->
         assert "Verified on 3 nodes" in run("config", "rotate-key").stdout
     finally:
         cluster.kill()
+
+
+def test_a_hung_node_is_not_blamed_on_tls(tmp_path: Path) -> None:
+    """The kernel accepts connections for a stopped process."""
+    ca = tmp_path / "ca.pem"
+    ca.write_bytes(make_ca("ca", datetime.now(UTC)).cert)
+    with socket.create_server(("127.0.0.1", 0)) as hung:
+        options = ("--server", f"127.0.0.1:{hung.getsockname()[1]}", "--tls-ca", str(ca))
+        shown = run_forked("doctor", "--json", "--timeout", "3", *options, cwd=tmp_path)
+    assert (shown.returncode, checks_of(shown)) == (3, ["reach-silent"])
