@@ -263,6 +263,9 @@ async def _wait(target: Target, registry: Registry, name: str, wait_s: float) ->
     if not delivery.complete:
         click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
         return EXIT_FAILED
+    if not delivery.subscribers:
+        place = f"{name} in {target.namespace}/{target.group_name}"
+        click.echo(f"warning: no running program follows {place}: check these names", err=True)
     if not target.json:
         count = delivery.subscribers
         click.echo(f"{counted(count, 'program')} {'has' if count == 1 else 'have'} it")

@@ -115,7 +115,7 @@ def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int
             click.echo(f"note: {visible(each)}")
     elif unshown:
         count = counted(len({each.rule.id for each in unshown}), "rule")
-        click.echo(f"Sentinel or Dubbo cannot express {count}: --java says why.")
+        click.echo(f"Only for Java: Sentinel or Dubbo cannot express {count}: --java says why.")
     if proxy:
         lines = (visible(f"{rule.id}: {name} cannot obey {gap}") for rule, name, gap in gaps)
         click.echo("\n".join(lines) or "Envoy and gRPC obey every rule.")

@@ -41,6 +41,10 @@ Examples:
   ss-govern logs --level error --since 1h
   ss-govern logs -f --service orders order_id=7781
 """
+_NO_LINES = (
+    "no lines so far: check --service, --namespace and --since. The SDK sends only warnings and"
+    " errors, unless SS_GOVERN_REPORT_LOG_LEVEL is lower"
+)
 _BAR_CHARS = 40
 
 
@@ -272,7 +276,7 @@ async def trace(target: Target, /, **given: object) -> None:
             start = _duration(span["start_us"] - answer["spans"][0]["start_us"])
             rows.append([start, *_span(span, depth)])
         _table(("START", "SERVICE", "SPAN", "DURATION", "FAILED"), rows)
-        _print_logs(answer["logs"])
+        _print_logs(answer["logs"], names_trace=False)
 
     await _show(target, "trace", given, show)
 
@@ -321,12 +325,14 @@ async def logs(
     elif context:
         await _show_in_context(target, given, context)
     else:
-        await _show(target, "logs", given, lambda answer: _print_logs(answer["logs"][::-1]))
+        await _show(target, "logs", given, _print_found)
 
 
 async def _follow(target: Target, query: Document) -> None:
     async with connected(target) as registry:
         first = await _answer(registry, "logs", query)
+        if not first["logs"]:
+            click.echo(_NO_LINES, err=True)
         async for lines, problems in followed(partial(_ask, registry, "logs"), query, first):
             _warn(problems)
             for line in lines:
@@ -433,10 +439,17 @@ async def calls(target: Target, /, **given: object) -> None:
     await _show(target, "breakdown", given, show)
 
 
-def _print_logs(lines: Sequence[Document], mark: str = "") -> None:
+def _print_found(answer: Document) -> None:
+    _print_logs(answer["logs"][::-1])
+    if not answer["logs"]:
+        click.echo(_NO_LINES, err=True)
+
+
+def _print_logs(lines: Sequence[Document], mark: str = "", *, names_trace: bool = True) -> None:
     for line in lines:
         head = f"{mark}{_time(line['time_us'])} {line['level']:<7} {line['service']}"
         first, *rest = line["body"].split("\n")
+        first += f"  trace={line['trace_id']}" * (bool(line["trace_id"]) and names_trace)
         rest += line["attributes"].get("exception.stacktrace", "").splitlines()
         # Indent further lines, so that they cannot be taken for lines of another service.
         for text in (f"{head}: {first}", *(f"    {each.expandtabs(4)}" for each in rest)):
