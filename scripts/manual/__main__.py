@@ -29,6 +29,8 @@ _PYTHON_OPTIONS = {
     "show_signature_annotations": True,
     "inherited_members": True,
     "members_order": "source",
+    "show_attribute_values": False,
+    "extensions": ["unpack_typeddict"],
     "filters": ["!^_"],
     "docstring_style": None,
 }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import re
 from importlib import import_module
 
 import ssgovern
@@ -35,8 +37,28 @@ def pages() -> dict[str, str]:
         page = f"python/{topic.lower().replace(' ', '-')}.md"
         is_module = topic.startswith("ssgovern.")
         head = f"::: {topic}\n    options:\n      members: false\n      show_root_heading: false\n"
-        parts = (f"::: {each}\n" for each in names.values())
+        is_twin = topic == "ssgovern.blocking"
+        parts = (_twin(each) if is_twin else f"::: {each}\n" for each in names.values())
         found[f"reference/{page}"] = "\n".join([f"# {topic}\n", head * is_module, *parts])
         links = (f"[`{name}`]({page}#{path})" for name, path in names.items())
         rows.append((f"[{topic}]({page})", ", ".join(links)))
     return found | {"reference/python.md": table(("Page", "Names"), rows)}
+
+
+def _twin(path: str) -> str:
+    """Describe an export of `ssgovern.blocking`, whose methods are made at import time."""
+    name = path.rpartition(".")[2]
+    found = getattr(import_module("ssgovern.blocking"), name)
+    if not inspect.isclass(found):
+        return f"::: {path}\n"
+    text = f"::: {path}\n    options:\n      members: false\n\n"
+    for member, value in inspect.getmembers(found):
+        if member[0] != "_":
+            text += f"### {name}.{member}\n\n"
+            if inspect.isfunction(value):
+                # Annotations are strings here, and would be shown in quotes.
+                arguments = re.sub(r"(: |-> )'([^']*)'", r"\1\2", str(inspect.signature(value)))
+                arguments = re.sub("self(, /)?(, )?", "", arguments, count=1)
+                text += f"```python\n{member}{arguments}\n```\n\n"
+            text += f"{inspect.getdoc(value) or ''}\n\n"
+    return text

@@ -106,6 +106,24 @@ def test_a_program_receives_calls(
         assert registry.get("payments") == ()
 
 
+def test_a_forked_worker_reads_configuration(node: NodeProcess, tmp_path: Path) -> None:
+    """The recipe for Flask and Django works although the parent has used it."""
+    (tmp_path / "read.py").write_text(f"""
+import functools, os, ssgovern.blocking
+Settings = dict
+{block("python", "def settings")}
+settings()
+if not os.fork():
+    print("the child has", settings().value, flush=True)
+    os._exit(0)
+os.wait()
+""")
+    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+        registry.configuration.publish("payments.yaml", "fee: 3")
+    with running("python read.py", tmp_path, node) as log:
+        wait_until(lambda: "the child has {'fee': 3}" in log.read_text(), log.read_text)
+
+
 def test_a_forked_worker_calls_services(node: NodeProcess, tmp_path: Path) -> None:
     """A forked worker can call services with a client created before the fork."""
     (tmp_path / "shop.py").write_text(block("python", "Celery("))
