@@ -44,7 +44,7 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
     try:
         one.node.start()
         in_thread(fill())
-        url = f"http://127.0.0.1:{one.http_port}/api/v1/namespaces/default/telemetry/services"
+        url = f"http://127.0.0.1:{one.http_port}/api/v1/telemetry/services"
         with httpx.Client(headers={"authorization": f"Bearer {one.token}"}, timeout=60.0) as http:
             wait_until(lambda: http.get(url).is_success)
         yield one
