@@ -240,7 +240,7 @@ def test_health_checks_are_shown_with_their_remedies(level: Level, headline: str
     for page in (overview, cluster):
         assert "各节点的 &lt;b&gt; 不一致" in page
         assert "请在每个节点上设置相同的值" in page
-    assert '<td class="version">1.0</td>' in cluster
+    assert '<span class="version">1.0</span>' in cluster
 
 
 def test_a_team_learns_only_the_verdict_of_health_checks() -> None:
