@@ -39,6 +39,32 @@ final class Slips {
         .distinct()
         .filter(each -> !known.contains(plain(each)) && !each.startsWith("ssgovern.metadata"))
         .forEach(each -> found.add("there is no setting " + each));
+    found.addAll(otherNamespaces(environment));
+    return found;
+  }
+
+  /** Sentinel and OpenTelemetry each have a namespace of their own, which is default if unset. */
+  private static List<String> otherNamespaces(Environment environment) {
+    List<String> found = new ArrayList<>();
+    String namespace = Binder.get(environment).bind("ssgovern.namespace", String.class).orElse("");
+    if (namespace.isEmpty() || namespace.equals("default")) {
+      return found;
+    }
+    String source = "(.*[.]nacos)[.]data-?id";
+    Leftovers.namesUnder(environment, "spring.cloud.sentinel.datasource").stream()
+        .filter(each -> each.matches(source))
+        .map(each -> each.replaceAll(source, "$1.namespace"))
+        .distinct()
+        .filter(each -> !Leftovers.isSet(environment, each))
+        .forEach(each -> found.add("Sentinel reads no rules of this namespace: set " + each));
+    String attributes = environment.getProperty("otel.resource.attributes", "");
+    boolean isTraced = !attributes.isEmpty() || environment.containsProperty("otel.service.name");
+    if (isTraced && !attributes.matches(".*(ssg[.]namespace|deployment[.]environment).*")) {
+      found.add(
+          "rollouts see no spans of this process: add ssg.namespace="
+              + namespace
+              + " to OTEL_RESOURCE_ATTRIBUTES");
+    }
     return found;
   }
 

@@ -6,16 +6,21 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.cloud.client.discovery.event.HeartbeatEvent;
 import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
 import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
 import org.springframework.cloud.client.serviceregistry.AutoServiceRegistration;
 import org.springframework.cloud.client.serviceregistry.Registration;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.StandardEnvironment;
 
 /** Registration, and what applications rely on from Nacos's and Eureka's starters. */
 class ApplicationTest extends Fixture {
@@ -118,6 +123,23 @@ class ApplicationTest extends Fixture {
     start(name, value, "ssgovern.metadata.a", "b", "ssgovern.trustLane", "true");
     List<String> warnings = Slips.warnings(context.getEnvironment());
     assertTrue(warnings.size() == 1 && warnings.get(0).endsWith(warning), warnings.toString());
+  }
+
+  @Test
+  void namespacesOfSentinelAndOpenTelemetryMustFollow() {
+    String source = "spring.cloud.sentinel.datasource.flow.nacos.";
+    Map<String, Object> set = new HashMap<>();
+    StandardEnvironment environment = new StandardEnvironment();
+    environment.getPropertySources().addFirst(new MapPropertySource("set", set));
+    ConfigurationPropertySources.attach(environment);
+    set.put(source + "dataId", "a");
+    set.put("otel.resource.attributes", "service.name=a");
+    assertEquals(0, Slips.warnings(environment).size());
+    set.put("ssgovern.namespace", "dev");
+    assertEquals(2, Slips.warnings(environment).size());
+    set.put(source + "namespace", "dev");
+    set.put("otel.resource.attributes", "ssg.namespace=dev");
+    assertEquals(0, Slips.warnings(environment).size());
   }
 
   @Test
