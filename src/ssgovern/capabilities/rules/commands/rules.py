@@ -11,8 +11,10 @@ from importlib import import_module
 import click
 
 from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
+from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.doubts import doubts_of
 from ssgovern.capabilities.rules.checking.exposure import exposures
+from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.commands import changing
 from ssgovern.capabilities.rules.commands.advice import unknown_service
 from ssgovern.capabilities.rules.commands.files import read_documents, read_text
@@ -473,6 +475,16 @@ def import_rules(
         click.echo(found.text, nl=False)
         for note in found.notes:
             click.echo(visible(note), err=True)
+        if tool == "sentinel" and found.rules:
+            _warn_of_lost(found.text)
         summary = f"{counted(found.rules, 'rule')} written, {counted(len(found.notes), 'note')}"
         click.echo(summary, err=True)
     return EXIT_OK if found.rules else EXIT_FAILED
+
+
+def _warn_of_lost(text: str) -> None:
+    """Name the imported rules that a Java application would not get back."""
+    documents = [check_text(each).document for _, each in split_documents(text)]
+    for each in left_out(documents, time.time()):
+        if each.library == "Sentinel":
+            click.echo(f"warning: {visible(str(each))}", err=True)

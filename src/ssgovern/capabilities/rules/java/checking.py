@@ -73,7 +73,10 @@ def _places(service: str, alone: RuleSet) -> Iterator[str]:
         if found and isinstance(rule, LimitRule) and rule.at == "callee":
             yield f"if {own} reads the item {own}-{found.type}-rules"
         elif found and isinstance(rule, LimitRule | BreakerRule):
-            yield f"in a caller that reads CALLER-{found.type}-rules and guards its resource"
+            how = f"guards the resource {service!r} in its code, which Feign does not"
+            if sentinel.feign_resource(rule):
+                how = "has feign.sentinel.enabled"
+            yield f"in a caller that reads CALLER-{found.type}-rules and {how}"
     if any(each.translation for each in gateway.of_gateway(alone)):
         items = f"{own}{gateway.FLOWS} and {own}{gateway.API_GROUPS}"
         yield f"if {own} is a Spring Cloud Gateway that reads {items}"

@@ -4,7 +4,7 @@ A Sentinel application reads only one list of each rule type. The lists must the
 limits of the application's own service and the rules for its calls to every other service.
 
 At the callee, a Sentinel resource is named after the route or RPC method. At a caller, it is named
-after the called service.
+after the called service, unless the rule has the name that Feign's adapter gives a method.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any, Literal, NamedTuple
 
 from ssgovern.capabilities.rules.java.expressing import (
@@ -35,6 +36,7 @@ from ssgovern.capabilities.rules.language.model import (
     BreakerRule,
     FailureTest,
     LimitRule,
+    Match,
     Rule,
     RuleDocument,
     RuleSet,
@@ -58,6 +60,7 @@ _THREADS, _PER_SECOND = 0, 1
 _PACING = 2
 _SLOW_RATIO, _ERROR_RATIO = 0, 1
 _RESERVED_CALLERS = ("default", "other")
+_FEIGN_RESOURCE = re.compile(r"([A-Z]+):https?://([^/]+)(/[^*]*)")
 _EVERY_FAILURE = FailureTest()
 DUBBO_RESOURCE = re.compile(r"(?:dubbo:provider:)?((?:\w+\.)+[\w$]+)(?::([\w$]+)\([^()]*\))?")
 """How Sentinel's adapter for Dubbo names an interface, and a method with its argument types."""
@@ -77,20 +80,23 @@ class Callee:
 
     def __init__(self, service: str, rules: RuleSet) -> None:
         self._all = [
-            (compile_match(rule.match), found)
+            (compile_match(_of_callers(rule)), found)
             for rule, found, _ in _for_callers(service, rules)
             if found is not None
         ]
         self._breakers = [
-            (compile_match(rule.match), found)
+            (feign_resource(rule), compile_match(_of_callers(rule)), found)
             for rule, found, _ in _breakers(service, rules)
-            if rule.level == "service" and depends_only_on_caller(rule.match)
+            if _has_level(rule) and depends_only_on_caller(_of_callers(rule))
         ]
 
     def rules_for(self, caller: PlainRequest) -> list[SentinelRule | None]:
-        """Return the switches and limits that match a caller, and the first matching breaker."""
-        breaker = next((found for fits, found in self._breakers if fits(caller)), None)
-        return [*(found for fits, found in self._all if fits(caller)), breaker]
+        """Return the switches and limits that match a caller, and each resource's first breaker."""
+        breakers: dict[str, SentinelRule | None] = {}
+        for resource, fits, found in self._breakers:
+            if fits(caller):
+                breakers.setdefault(resource, found)
+        return [*(found for fits, found in self._all if fits(caller)), *breakers.values()]
 
 
 def render(
@@ -129,14 +135,28 @@ def special_resources(documents: Iterable[RuleDocument]) -> Iterator[str]:
             yield f"{served}, as for gRPC; for Dubbo, name the rule INTERFACE:METHOD(TYPE,TYPE)"
 
 
+def feign_resource(rule: Rule) -> str:
+    """Return a caller's rule's name if it is `METHOD:http://SERVICE/PATH` of its match, or ""."""
+    found = _FEIGN_RESOURCE.fullmatch(rule.name)
+    if not (found and rule.document.lower().startswith(f"{found[2].lower()}.")):
+        return ""
+    return rule.name if (rule.match.method, rule.match.path) == ((found[1],), (found[3],)) else ""
+
+
+def _of_callers(rule: Rule) -> Match:
+    """Return the part of a rule's match that its resource does not stand for."""
+    return replace(rule.match, method=(), path=()) if feign_resource(rule) else rule.match
+
+
 def _for_callers(service: str, rules: RuleSet) -> Iterator[Expression[Rule, SentinelRule]]:
     def translate(rule: Rule) -> SentinelRule:
         _require_known_callee(rule)
+        resource = feign_resource(rule) or service
         if isinstance(rule, LimitRule):
-            return _limit(rule, service)
+            return _limit(rule, resource)
         assert isinstance(rule, SwitchRule), "only limits and switches are passed"
         require(rule.answer is None, "it raises an exception and cannot give an 'answer'")
-        return SentinelRule("flow", {"resource": service, "grade": _PER_SECOND, "count": 0})
+        return SentinelRule("flow", {"resource": resource, "grade": _PER_SECOND, "count": 0})
 
     listed: list[Rule] = [*rules.switches, *(each for each in rules.limits if each.at == "caller")]
     return (express(rule, translate) for rule in listed)
@@ -147,7 +167,10 @@ def _require_known_callee(rule: Rule) -> None:
         not rule.document.startswith(f"{EVERY_SERVICE}."),
         "a caller's rule needs the name of the service, not '*'",
     )
-    require(depends_only_on_caller(rule.match), "a caller's rule can match only by 'caller'")
+    require(
+        depends_only_on_caller(_of_callers(rule)),
+        "a caller's rule can match only by 'caller', unless it is named as a Feign method",
+    )
 
 
 # --- limits --------------------------------------------------------------------------------
@@ -241,20 +264,28 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
 
 
 def _breakers(service: str, rules: RuleSet) -> Iterator[Expression[BreakerRule, SentinelRule]]:
-    def conflict(earlier: Expression[BreakerRule, SentinelRule], *_: object) -> str:
-        # Tell whether the breaker `earlier` keeps a later breaker from being translated. It does
-        # only if its level is `service` and it matches on more than the caller's name. A breaker
-        # that matches only on the caller's name is no obstacle, because `Callee.rules_for` gives
-        # each caller just the first such breaker that matches.
-        if earlier.rule.level != "service" or depends_only_on_caller(earlier.rule.match):
-            return ""
-        return "which comes first"
+    def conflict(
+        earlier: Expression[BreakerRule, SentinelRule], later: BreakerRule, _: object
+    ) -> str:
+        # An earlier breaker of the same level is no obstacle if its resource and the caller's name
+        # decide on it, because `Callee.rules_for` gives each caller just a resource's first one.
+        first = earlier.rule
+        is_decided = _has_level(first) and depends_only_on_caller(_of_callers(first))
+        return "" if first.level != later.level or is_decided else "which comes first"
 
     return express_in_order(rules.breakers, lambda rule: _breaker(rule, service), conflict)
 
 
+def _has_level(rule: BreakerRule) -> bool:
+    """Whether a breaker counts the calls that its resource would."""
+    return rule.level == ("method" if feign_resource(rule) else "service")
+
+
 def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
-    require(rule.level == "service", "its breakers need 'level: service'")
+    require(
+        _has_level(rule),
+        "its breakers need 'level: service', or 'level: method' and the name of a Feign method",
+    )
     _require_known_callee(rule)
     when = rule.open_when
     require(when.in_a_row is None, "it cannot count failures 'in-a-row': use 'ratio'")
@@ -266,7 +297,7 @@ def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
     require(rule.probe.calls == 1 and not rule.probe.http, "it probes with exactly one call")
     require(rule.answer is None, "it raises an exception and cannot give an 'answer'")
     common = {
-        "resource": service,
+        "resource": feign_resource(rule) or service,
         "timeWindow": int(rule.open_for_s),
         "minRequestAmount": when.of_at_least,
         "statIntervalMs": milliseconds(when.within_s),

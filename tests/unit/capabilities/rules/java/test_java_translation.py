@@ -198,3 +198,23 @@ def test_dubbo_chooses_the_same_instances(routes: list[dict[str, Any]]) -> None:
                 narrowed = [each for each in chosen if _holds(then, each)]
                 chosen = narrowed if narrowed or content["force"] else chosen
         assert chosen == list(filter(compile_labels(wanted), PROVIDERS))
+
+
+def test_a_rule_named_as_a_feign_method_gets_that_resource() -> None:
+    """Feign guards no resource named after the service, so its imported breakers were lost."""
+    one, other = (f"GET:http://orders/{each}/{{id}}" for each in ("orders", "carts"))
+
+    def named(name: str, more: str, caller: str = "web") -> str:
+        path = name.removeprefix("GET:http://orders")
+        return (
+            f"{{name: '{name}', match: {{caller: {caller}, method: GET, path: '{path}'}}, {more}}}"
+        )
+
+    method = BREAKER.replace("service", "method")
+    rules = f"{named(one, method)}, {named(other, method, 'app')}, {{{BREAKER}}}"
+    documents = document("breaker", rules), document("limit", named(one, "at: caller, rate: 5/s"))
+    assert not left_out(documents, 0.0)
+    assert [e["resource"] for e in shown("web-degrade-rules", *documents)] == [one, "orders"]
+    assert [e["resource"] for e in shown("app-degrade-rules", *documents)] == [other, "orders"]
+    assert [e["resource"] for e in shown("web-flow-rules", *documents)] == [one]
+    assert left_out([document("breaker", named(one, method), "carts")], 0.0)
