@@ -34,7 +34,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                     "rollout-stuck",
                     level,
                     f"the rollout of {each.service} has made no progress for {span(waited_ms)}",
-                    f"promote or abort it: see `ss-govern rollout status {each.service} -n"
-                    f" {each.namespace} -g {each.group}`.",
+                    "see why, before you abort it or promote it unjudged: `ss-govern rollout"
+                    f" status {each.service} -n {each.namespace} -g {each.group}`.",
                     each.problem or wording.waiting(each),
                 )

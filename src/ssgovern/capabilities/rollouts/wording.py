@@ -177,8 +177,14 @@ _WARNINGS = {
         "有采集器版本过旧，只能使用 failing、slow 和 silent 三个迹象：请升级",
     ),
     "no-calls": (
-        "no call was counted just before the start: a step waits for calls, or for `promote`",
-        "开始前没有统计到任何调用：每一步都会等待调用，或等待 promote",
+        (
+            "no call was counted just before the start: a step waits for calls, or for `promote`."
+            " If there are calls, their OpenTelemetry may lack ssg.namespace={namespace}"
+        ),
+        (
+            "开始前没有统计到任何调用：每一步都会等待调用，或等待 promote。"
+            "如果其实有调用，可能是 OpenTelemetry 缺少 ssg.namespace={namespace}"
+        ),
     ),
 }
 
@@ -363,6 +369,7 @@ def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str
         winner=winner,
         loser=loser,
         detail=detail,
+        namespace=rollout.namespace,
         running=rollout.running_new,
         wanted=rollout.wanted_new,
         calls=rollout.tally.new.calls - rollout.step_from_calls,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigItem, ConfigVersion
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
@@ -14,6 +15,8 @@ def print_published(
     target: Target, name: str, version: ConfigVersion, before: ConfigVersion | None
 ) -> None:
     """Print the result of a publication."""
+    if target.group_name == NACOS_GROUP:
+        click.echo(f"warning: Nacos clients read {NACOS_GROUP} from the group default", err=True)
     if target.json:
         print_json(document(name, version))
     elif not version.version:
