@@ -168,6 +168,12 @@ class Tally(Record):
     silent_ms: int = Field(default=0, description="for how long the new version has ended no call")
     waiting: int = Field(default=0, description="the calls that callers last reported as waiting")
     missed: float = Field(default=0, description="the calls that it should have ended by then")
+    earlier_calls: int = Field(default=0, description="the new version's, before this tally")
+
+    @property
+    def warming_calls(self) -> int:
+        """All calls that the new version has had in this rollout."""
+        return self.earlier_calls + self.new.calls
 
     def is_calm(self, enough: int) -> bool:
         """Whether there is little evidence against the new version, or none in `enough` calls.
@@ -190,6 +196,13 @@ class Tally(Record):
             if is_worse and sign not in given.ignored:
                 return True
         return False
+
+    def may_be_slow(self, given: Circumstances, enough: int) -> bool:
+        """Whether the new version looks slow, and has not had `enough` calls since it is warm."""
+        if "slow" in given.ignored or self.old.served < _LATENCY_CALLS_MIN:
+            return False
+        is_judged = self.warming_calls >= _WARM_UP_CALLS * given.new_instances + enough
+        return not is_judged and self.new.p95_ms > self._slow_ms(is_cold=False)
 
     def copied(self) -> Tally:
         """Return a copy that shares nothing that `add` changes."""
@@ -242,15 +255,15 @@ class Tally(Record):
             old.add(interval.old)
             self.old.add(interval.old)
         if self.old.served >= _LATENCY_CALLS_MIN and "slow" not in given.ignored:
-            slow_ms = self._slow_ms(given.new_instances)
+            is_cold = self.warming_calls < _WARM_UP_CALLS * given.new_instances
+            slow_ms = self._slow_ms(is_cold=is_cold)
             for each in (new, old):
                 each.slow = sum(n for took_ms, n in each.latencies.items() if took_ms > slow_ms)
             self.new.slow += new.slow
             self.old.slow += 0 if self.baseline_until_ms else old.slow
         return new, old
 
-    def _slow_ms(self, new_instances: int) -> float:
-        is_cold = self.new.calls < _WARM_UP_CALLS * new_instances
+    def _slow_ms(self, *, is_cold: bool) -> float:
         factor, more_ms = (_COLD_SLOWER, _COLD_SLOWER_MS) if is_cold else (_SLOWER, _SLOWER_MS)
         p95_ms = self.old.p95_ms
         return max(p95_ms * factor, p95_ms + more_ms)

@@ -267,7 +267,10 @@ def _lacks(rollout: Rollout) -> Wait:
     is_compared = tally.old.calls and (is_all or rollout.running_old)
     if calls < (1 if is_quiet else plan.calls) or not is_compared:
         return "calls"
-    is_suspect = tally.looks_worse(_circumstances(rollout), rollout.step_from_calls + plan.calls)
+    given = _circumstances(rollout)
+    is_suspect = tally.looks_worse(given, rollout.step_from_calls + plan.calls)
+    # Afterwards the baseline has the new version's own calls, and would excuse them.
+    is_suspect |= not may_widen and tally.may_be_slow(given, plan.calls)
     return "doubt" if is_suspect or not tally.is_calm(plan.calls) else ""
 
 
@@ -296,7 +299,8 @@ def _shift(rollout: Rollout, percent: float, now_ms: int) -> None:
     rollout.needed = rollout.wanted_new
     if percent == ALL:
         from_ms = max(rollout.baseline_from_ms, now_ms - limits.ROLLOUT_BASELINE_MS)
-        rollout.tally = Tally(through_ms=aligned(from_ms), baseline_until_ms=now_ms)
+        _reset_judge(rollout, from_ms)
+        rollout.tally.baseline_until_ms = now_ms
     rollout.step_from_calls = rollout.tally.new.calls
     _enter(rollout, "shifting", now_ms)
 
@@ -418,8 +422,8 @@ def _pause(rollout: Rollout, seen: Seen) -> None:
         _prepare(rollout, step, seen.now_ms)
 
 
-def _reset_judge(rollout: Rollout, now_ms: int) -> None:
-    rollout.tally = Tally(through_ms=aligned(now_ms))
+def _reset_judge(rollout: Rollout, from_ms: int) -> None:
+    rollout.tally = Tally(through_ms=aligned(from_ms), earlier_calls=rollout.tally.warming_calls)
 
 
 # --- ending --------------------------------------------------------------------------------

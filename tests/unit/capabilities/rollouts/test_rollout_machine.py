@@ -193,6 +193,15 @@ def test_a_version_may_be_a_little_slow_until_calls_have_warmed_it(
     assert run.causes()[0] == "slow"
 
 
+@pytest.mark.parametrize("instances", [2, 8])
+def test_warming_up_does_not_excuse_a_slow_version_to_the_end(instances: int) -> None:
+    """Each try counted as a new start, and a short one ended before the instances were warm."""
+    run = Run()
+    run.wait(6_000, Calls(20, 0, {350.0: 20}), Calls(20, 0, {200.0: 20}), new=instances)
+    assert run.causes() == ["slow", "slow"]
+    assert all(each.percent < 100 for each in run.rollout.events)
+
+
 # --- signs ---------------------------------------------------------------------------------
 
 
