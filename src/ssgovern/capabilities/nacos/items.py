@@ -78,6 +78,10 @@ def read_publication(fields: Fields) -> Publication:
     """Return the publication in a request's parameters. Raises InvalidArgumentError."""
     content = fields.required("content").encode()
     check_size(content)
+    if content.isspace():
+        raise InvalidArgumentError(
+            "the content is blank: send some text, or delete the item", field="content"
+        )
     if fields.text("tag") or fields.text("grayName"):
         raise InvalidArgumentError(
             "releases by tag or gray rule are not supported: use betaIps, or "

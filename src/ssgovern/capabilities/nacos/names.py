@@ -12,6 +12,8 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
 
 PUBLIC = "public"
 NACOS_GROUP = "DEFAULT_GROUP"
+NAMESPACES_GROUP = "nacos-namespaces"
+"""The group of `public` that has an item for each created namespace."""
 
 
 class SpelledKey(NamedTuple):

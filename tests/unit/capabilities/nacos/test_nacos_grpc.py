@@ -457,3 +457,22 @@ def test_listeners_are_followers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         assert await followers() == {}
 
     with_nacos(tmp_path, body)
+
+
+def test_a_listener_that_read_a_deletion_is_not_behind(tmp_path: Path) -> None:
+    """The failed read counts, because the Python client sends no listen request after it."""
+
+    async def body(served: Served) -> None:
+        centre = served.registry.configuration
+        await centre.publish("a", "one")
+        async with connected(served.ports["nacos"]) as client:
+            listened = listening_to(a=md5("one"))
+            await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
+            await centre.delete("a")
+            await client.pushed()
+            await client.ask("ConfigQueryRequest", dataId="a")
+            found = (await centre.followers("a")).subscribers
+            [row] = (each for each in found if each.client_name == "Nacos client")
+            assert (row.version, row.behind_s) == (0, 0)
+
+    with_nacos(tmp_path, body)

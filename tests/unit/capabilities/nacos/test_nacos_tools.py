@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import zipfile
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ CONFIGS, NAMESPACES = "/nacos/v1/cs/configs", "/nacos/v1/console/namespaces"
 SERVICE, CATALOGUE = "/nacos/v1/ns/service", "/nacos/v1/ns/catalog/services"
 
 
-def zipped(files: dict[str, str]) -> dict[str, Any]:
+def zipped(files: Mapping[str, str | bytes]) -> dict[str, Any]:
     raw = io.BytesIO()
     with zipfile.ZipFile(raw, "w") as archive:
         for name, content in files.items():
@@ -181,6 +182,82 @@ def test_a_team_reaches_only_its_own(tmp_path: Path) -> None:
         refused = await http.post(f"{CONFIGS}?import=true&namespace=dev", files=files)
         assert refused.status_code == 403
         assert (await http.get(f"{CONFIGS}?tenant=dev&group=G&dataId=shop2")).status_code == 404
+
+    with_nacos(tmp_path, body, GUARDED)
+
+
+def test_listings_have_only_the_items_of_nacos_clients(tmp_path: Path) -> None:
+    """The port's own records and our group DEFAULT_GROUP are not searched, exported or counted."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        await http.post(NAMESPACES, data={"customNamespaceId": "dev", "namespaceName": "dev"})
+        await http.post(SERVICE, data={"serviceName": "s", "protectThreshold": "0.5"})
+        await served.registry.configuration.publish("a", "read")
+        await served.registry.configuration.publish("a", "unread", group="DEFAULT_GROUP")
+        found = (await http.get(f"{CONFIGS}?search=blur&dataId=&group=")).json()
+        assert [each["content"] for each in found["pageItems"]] == ["read"]
+        exported = (await http.get(f"{CONFIGS}?export=true")).content
+        assert zipfile.ZipFile(io.BytesIO(exported)).namelist() == ["DEFAULT_GROUP/a"]
+        assert [e["configCount"] for e in (await http.get(NAMESPACES)).json()["data"]] == [1, 0]
+
+    with_nacos(tmp_path, body)
+
+
+def test_an_installer_finds_the_namespace_that_it_created(tmp_path: Path) -> None:
+    """The right to create suffices for the check, and no right gives 403 instead of false."""
+
+    async def body(served: Served) -> None:
+        http, access = served.http["nacos"], AccessAdministration(served.registry)
+        grants = [(each, "nacos-namespaces/n1", ["config-publish"]) for each in ("default", "n1")]
+        await access.set_role("installer", grants)
+        http.headers["accessToken"] = (await access.create_token(roles=["installer"])).token
+        exists = f"{NAMESPACES}?checkNamespaceIdExist=true&customNamespaceId="
+        assert (await http.get(f"{exists}n1")).json() is False
+        await http.post(NAMESPACES, data={"customNamespaceId": "n1", "namespaceName": "n1"})
+        assert (await http.get(f"{exists}n1")).json() is True
+        assert (await http.get(f"{exists}n2")).status_code == 403
+
+    with_nacos(tmp_path, body, GUARDED)
+
+
+def test_an_import_neither_changes_nor_loses_content(tmp_path: Path) -> None:
+    """The older layout keeps line ends and a BOM, and two files for one item are rejected."""
+
+    async def body(served: Served) -> None:
+        http, url = served.http["nacos"], f"{CONFIGS}?import=true&policy=OVERWRITE"
+        kept = {"G/a.properties": "a=1\r\nb=2\r\n", "G/b.txt": "a\rb", "G/c.yml": "\ufeffa: 1"}
+        chinese = "订单服务的超时时间"
+        await http.post(url, files=zipped({**kept, "G/d.txt": chinese.encode("gbk")}))
+        for path, text in (kept | {"G/d.txt": chinese}).items():
+            assert (await http.get(f"{CONFIGS}?group=G&dataId={path[2:]}")).content == text.encode()
+        twice = await http.post(url, files=zipped({"default/x": "1", "DEFAULT_GROUP/x": "2"}))
+        assert (twice.status_code, "are one item" in twice.text) == (400, True)
+        assert (await http.get(f"{CONFIGS}?group=DEFAULT_GROUP&dataId=x")).status_code == 404
+
+    with_nacos(tmp_path, body)
+
+
+def test_blank_content_does_not_replace_an_item(tmp_path: Path) -> None:
+    """A template that rendered to white space is rejected, as in Nacos."""
+
+    async def body(served: Served) -> None:
+        http, item = served.http["nacos"], {"dataId": "a", "group": "G"}
+        for content, status in (("v\n", 200), (" ", 400), ("\r\n", 400)):
+            response = await http.post(CONFIGS, data=item | {"content": content})
+            assert response.status_code == status
+        assert (await http.get(CONFIGS, params=item)).text == "v\n"
+
+    with_nacos(tmp_path, body)
+
+
+def test_the_probes_of_version_2_need_no_credentials(tmp_path: Path) -> None:
+    """Both answer in Nacos's envelope."""
+
+    async def body(served: Served) -> None:
+        for probe in ("liveness", "readiness"):
+            response = await served.http["nacos"].get(f"/nacos/v2/console/health/{probe}")
+            assert response.json() == {"code": 0, "message": "success", "data": "ok"}
 
     with_nacos(tmp_path, body, GUARDED)
 

@@ -203,7 +203,12 @@ class GrpcRequests:
     async def _read(self, request: _GrpcRequest) -> bytes:
         session, caller, body = request
         key = self._item(body).key
-        version, content = await self._parts.items.used(caller, key, session.client.identity)
+        try:
+            version, content = await self._parts.items.used(caller, key, session.client.identity)
+        except NotFoundError:
+            # The Python client does not listen again after it has read a deletion.
+            self._parts.items.followers.on_received(session.client, key, None)
+            raise
         self._parts.items.followers.on_received(session.client, key, version)
         return _members(
             {

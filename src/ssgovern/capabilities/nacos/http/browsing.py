@@ -17,7 +17,14 @@ from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http.call import NacosCall, unsupported
 from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5_of, type_shown
-from ssgovern.capabilities.nacos.names import SpelledKey, our_group, their_group
+from ssgovern.capabilities.nacos.names import (
+    NACOS_GROUP,
+    NAMESPACES_GROUP,
+    SpelledKey,
+    our_group,
+    their_group,
+)
+from ssgovern.capabilities.nacos.service_settings import service_of
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
 
@@ -83,6 +90,16 @@ def _has_attributes(version: ConfigVersion, fields: Fields) -> bool:
     )
 
 
+def is_shown(call: NacosCall, key: ServiceKey) -> bool:
+    """Whether searches, exports and counts include an item.
+
+    They omit the port's own records, which a cleanup script would delete. They also omit our group
+    `DEFAULT_GROUP`, because a client that asks for this name reads another group.
+    """
+    is_namespace = (key.namespace, key.group) == (call.parts.names.public, NAMESPACES_GROUP)
+    return not is_namespace and service_of(key) is None and key.group != NACOS_GROUP
+
+
 async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
     """Return the readable items that match the request's dataId, group and attributes."""
     namespace, fields = call.namespace, call.fields
@@ -97,7 +114,8 @@ async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
         prefix = pattern.partition("*")[0]
         for each in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
             key = ServiceKey(namespace, group, each.name)
-            if matches(pattern, each.name) and _has_attributes(each.version, fields):
+            is_wanted = matches(pattern, each.name) and _has_attributes(each.version, fields)
+            if is_wanted and is_shown(call, key):
                 item = SpelledKey(key, call.written_namespace, their_group(group))
                 found.append((item, each.version))
     return found

@@ -2,7 +2,7 @@
 
 A namespace needs no creation here, so creating one only stores its name and description, as an item
 in the namespace that stands for `public`. Invariant: a caller sees only namespaces in which it may
-read something.
+read something. It may also check the id of one that it may create.
 """
 
 from __future__ import annotations
@@ -14,13 +14,12 @@ from ssgovern import limits
 from ssgovern.api.foreign.http import Response, json_bytes, parse_json
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.capabilities.nacos.http.browsing import matches
+from ssgovern.capabilities.nacos.http.browsing import is_shown, matches
 from ssgovern.capabilities.nacos.http.call import NacosCall
-from ssgovern.capabilities.nacos.names import PUBLIC
+from ssgovern.capabilities.nacos.names import NAMESPACES_GROUP, PUBLIC
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import ServiceKey, valid_key
 
-_GROUP = "nacos-namespaces"
 _ID = re.compile(r"[\w-]{1,128}", re.ASCII)
 _QUOTA = 200
 """Nacos's default, which it does not enforce either."""
@@ -41,28 +40,39 @@ def _may(call: NacosCall, action: str, namespace: str) -> bool:
     return reach is None or any(matches(each.namespace, namespace) for each in reach.patterns)
 
 
+def _may_see(call: NacosCall, id_: str) -> bool:
+    return any(_may(call, action, call.parts.names.namespace(id_)) for action in (READ, "read"))
+
+
 async def _visible(call: NacosCall) -> list[str]:
     """Return the ids of the created namespaces that the caller may see, after "" for `public`."""
     names = call.parts.names
     centre = await _as_node(call).configuration(names.public)
-    created = [each.name for each in await centre.items(group=_GROUP, timeout=_TIMEOUT_S)]
-    return [
-        each
-        for each in ("", *created)
-        if any(_may(call, action, names.namespace(each)) for action in (READ, "read"))
-    ]
+    created = [each.name for each in await centre.items(group=NAMESPACES_GROUP, timeout=_TIMEOUT_S)]
+    return [each for each in ("", *created) if _may_see(call, each)]
+
+
+async def _exists(call: NacosCall, id_: str) -> bool:
+    """Whether a namespace was created. Raises if the caller may neither see nor create it."""
+    if not _ID.fullmatch(id_) or id_ == PUBLIC:
+        return False
+    if _may_see(call, id_):
+        return id_ in await _visible(call)
+    _, exists = await _record(call, id_)
+    return exists
 
 
 async def _described(call: NacosCall, id_: str) -> dict[str, object]:
     names, count = call.parts.names, 0
     stored = Fields({"name": PUBLIC})
     if id_:
-        version = await _as_node(call).version(ServiceKey(names.public, _GROUP, id_))
+        version = await _as_node(call).version(ServiceKey(names.public, NAMESPACES_GROUP, id_))
         stored = Fields({"it": parse_json(version.content)}).inner("it")
     if _may(call, READ, namespace := names.namespace(id_)):
         centre = await ItemsFor.client(call.parts.context, call.caller).configuration(namespace)
         for group in await centre.groups(timeout=_TIMEOUT_S):
-            count += len(await centre.items(group=group, timeout=_TIMEOUT_S))
+            items = await centre.items(group=group, timeout=_TIMEOUT_S)
+            count += sum(is_shown(call, ServiceKey(namespace, group, each.name)) for each in items)
     return {
         "namespace": id_,
         "namespaceShowName": stored.text("name") or id_,
@@ -78,10 +88,9 @@ async def listing(call: NacosCall) -> Response:
     fields = call.fields
     if call.version == 1 and fields.text("show") == "all":
         return await one(call)
-    visible = await _visible(call)
     if call.version == 1 and fields.flag("checkNamespaceIdExist", default=False):
-        return call.json(fields.text("customNamespaceId") in filter(None, visible))
-    rows = [await _described(call, each) for each in visible]
+        return call.json(await _exists(call, fields.text("customNamespaceId")))
+    rows = [await _described(call, each) for each in await _visible(call)]
     return call.json({"code": 200, "message": None, "data": rows} if call.version == 1 else rows)
 
 
@@ -101,8 +110,8 @@ async def _record(call: NacosCall, id_: str) -> tuple[ServiceKey, bool]:
             f"a namespace's id has 1 to 128 letters, digits, `_` or `-`, and is not {PUBLIC}",
             field="namespaceId",
         )
-    key, context = valid_key(call.parts.names.public, _GROUP, id_), call.parts.context
-    context.access.check(call.caller.principal, PUBLISH, id_, _GROUP, id_)
+    key, context = valid_key(call.parts.names.public, NAMESPACES_GROUP, id_), call.parts.context
+    context.access.check(call.caller.principal, PUBLISH, id_, NAMESPACES_GROUP, id_)
     latest = await ItemsFor.client(context, call.caller).reading_with(PUBLISH).latest(key)
     return key, bool(latest.present)
 

@@ -93,6 +93,7 @@ ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     ("PUT", "v3/admin/ns/instance", services.update),
 )
 _LOG_IN = ("v1/auth/login", "v1/auth/users/login", "v3/auth/user/login")
+_SERVER_ERROR = 30000, "server error"
 _CODES = {
     HTTPStatus.BAD_REQUEST: (20002, "parameter validate error"),
     HTTPStatus.FORBIDDEN: (10001, "access denied"),
@@ -112,6 +113,8 @@ def dialect_of(parts: NacosParts) -> Dialect:
     router.add("GET", "/nacos/actuator/health", partial(_health, parts))
     router.add("GET", "/nacos/v1/console/health/liveness", _liveness)
     router.add("GET", "/nacos/v1/console/health/readiness", partial(_readiness, parts))
+    router.add("GET", "/nacos/v2/console/health/liveness", _liveness_v2)
+    router.add("GET", "/nacos/v2/console/health/readiness", partial(_readiness_v2, parts))
     return Dialect(router, _rejection, _body_bytes_max)
 
 
@@ -185,6 +188,15 @@ async def _readiness(parts: NacosParts, _request: Request) -> Response:
     return text_response(reason or "OK", 503 if reason else 200)
 
 
+async def _liveness_v2(_request: Request) -> Response:
+    return coded(200, 0, "success", "ok")
+
+
+async def _readiness_v2(parts: NacosParts, request: Request) -> Response:
+    reason = parts.context.backend.not_ready()
+    return coded(503, *_SERVER_ERROR, reason) if reason else await _liveness_v2(request)
+
+
 def _rejection(request: Request, status: int, error: SsGovernError | None) -> Response:
     if status == HTTPStatus.UNAUTHORIZED:
         # Answer 403, because that status makes clients log in again.
@@ -195,7 +207,7 @@ def _rejection(request: Request, status: int, error: SsGovernError | None) -> Re
     detail = "ss-govern does not serve this route" if error is None else error.message
     if "/v2/" not in request.raw_path and "/v3/" not in request.raw_path:
         return text_response(detail, status)
-    code, message = _CODES.get(HTTPStatus(status), (30000, "server error"))
+    code, message = _CODES.get(HTTPStatus(status), _SERVER_ERROR)
     fields = {} if error is None else error.fields
     if "missing" in fields:
         code, message = 10000, "parameter missing"

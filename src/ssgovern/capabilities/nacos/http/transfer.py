@@ -13,7 +13,12 @@ import zipfile
 
 from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.configuration.content.layouts import METADATA, METADATA_V1, Packed
-from ssgovern.capabilities.configuration.content.zips import Archive, ArchiveOptions, naming
+from ssgovern.capabilities.configuration.content.zips import (
+    Archive,
+    ArchiveOptions,
+    Unpacked,
+    naming,
+)
 from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.http import browsing
@@ -27,6 +32,7 @@ from ssgovern.capabilities.nacos.items import (
 )
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import ServiceKey
 
 _ABORT, _SKIP, _OVERWRITE = _POLICIES = "ABORT", "SKIP", "OVERWRITE"
 _EMPTY = 100005
@@ -86,9 +92,18 @@ def _publication(packed: Packed, app: str, content: bytes) -> Publication:
     return Publication(content, packed.type or "text", packed.description, labels, [], "")
 
 
+def _unpack(archive: Archive, packed: Packed) -> Unpacked | None:
+    """Read an item. UTF-8 keeps its bytes, as in Nacos, also in the older layout."""
+    exact = archive.unpack(packed._replace(is_exported=True))
+    if exact is None or exact.content.decode(errors="replace").encode() == exact.content:
+        return exact
+    return archive.unpack(packed)
+
+
 async def _unpacked(call: NacosCall, archive: Archive) -> list[tuple[SpelledKey, Publication]]:
     namespace = call.fields.text("namespace") or call.written_namespace
     found, size_bytes = [], 0
+    paths: dict[ServiceKey, str] = {}
     lines = archive.text_if_present(METADATA_V1).splitlines()
     apps = {key: app for key, _, app in (each.partition("=") for each in lines)}
     # As in Nacos, the newer metadata file decides which files are items.
@@ -96,10 +111,16 @@ async def _unpacked(call: NacosCall, archive: Archive) -> list[tuple[SpelledKey,
     for packed in archive.listing.items:
         if not packed.group or (has_metadata and not packed.is_exported):
             archive.listing.leave_out(packed.path, "outside")
-        elif (unpacked := archive.unpack(packed)) is not None:
+        elif (unpacked := _unpack(archive, packed)) is not None:
             with naming(packed.path):
                 item = call.parts.names.item(namespace, packed.group, packed.name)
             call.parts.context.access.check(call.caller.principal, PUBLISH, *item.key)
+            if (other := paths.setdefault(item.key, packed.path)) != packed.path:
+                raise InvalidArgumentError(
+                    f"nothing was imported: {other} and {packed.path} are one item here. Remove or "
+                    "rename one of them",
+                    field="file",
+                )
             _check_total(size_bytes := size_bytes + len(unpacked.content))
             app = packed.app or apps.get(_app_key(packed.group, packed.name), "")
             found.append((item, _publication(packed, app, unpacked.content)))
