@@ -21,6 +21,7 @@ from ssgovern.capabilities.configuration.commands.output import (
     document,
     print_published,
     published_at,
+    warn_of_nacos_names,
 )
 from ssgovern.capabilities.configuration.commands.proposals import approve, proposals, refuse
 from ssgovern.capabilities.configuration.commands.purge import purge
@@ -279,6 +280,7 @@ async def followers(target: Target, name: str) -> int:
     """Show which programs follow an item, and the version that each uses or rejected."""
     async with connected(target) as registry:
         found = await registry.configuration.followers(name, group=target.group_name)
+    warn_of_nacos_names(target)
     return show_subscribers(target, "item", name, found)
 
 

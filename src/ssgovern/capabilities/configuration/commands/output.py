@@ -4,19 +4,30 @@ from __future__ import annotations
 
 import click
 
-from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigItem, ConfigVersion
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
 
+def warn_of_nacos_names(target: Target) -> None:
+    """Warn if the options use Nacos's names for the default group or namespace."""
+    if target.group_name == NACOS_GROUP:
+        click.echo(f"warning: Nacos clients read {NACOS_GROUP} from the group default", err=True)
+    if target.namespace == PUBLIC:
+        click.echo(
+            f"warning: Nacos clients read {PUBLIC} from the namespace default, unless the nodes"
+            " set nacos.namespace",
+            err=True,
+        )
+
+
 def print_published(
     target: Target, name: str, version: ConfigVersion, before: ConfigVersion | None
 ) -> None:
     """Print the result of a publication."""
-    if target.group_name == NACOS_GROUP:
-        click.echo(f"warning: Nacos clients read {NACOS_GROUP} from the group default", err=True)
+    warn_of_nacos_names(target)
     if target.json:
         print_json(document(name, version))
     elif not version.version:
