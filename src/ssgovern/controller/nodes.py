@@ -149,7 +149,8 @@ def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
         raise InvalidArgumentError(
             f"the data directory of node {request.node} belongs to cluster "
             f"{request.directory_cluster_id.hex()}, this is cluster {ours}: "
-            "give it an empty data directory, or join the cluster it came from",
+            "give it an empty data directory (and a new id, if its id has been used here), "
+            "or join the cluster it came from",
             field="data_directory",
         )
     oldest, newest = request.formats

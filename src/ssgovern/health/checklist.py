@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from ssgovern.client.values import ClusterStatus
+from ssgovern.health.causes import remedy_for
 from ssgovern.health.findings import Finding, Level, by_node, grouped, named
 from ssgovern.health.nodes import Facts, span
 from ssgovern.model.hosts import is_loopback
@@ -94,7 +95,8 @@ def _process(facts: NodeFacts) -> Iterator[Finding]:
             "warning" if facts.descriptors_max < 2_048 or machine.connections_refused else "advice",
             "the limit of file descriptors is low",
             "raise LimitNOFILE= of the unit, or `ulimit -Hn`, above the number of clients.",
-            f"{facts.descriptors_max}; {machine.connections_refused} clients were turned away",
+            f"{facts.descriptors_max} besides a reserve;"
+            f" {machine.connections_refused} clients were turned away",
         )
     if 0 < machine.memory_bytes_max < status.resident_bytes * 1.5:
         used = f"{status.resident_bytes >> 20} of {machine.memory_bytes_max >> 20} MiB"
@@ -156,15 +158,19 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
                 f"in {span(left_ms)}",
             )
     for key in machine.exposed:
-        problem = f"every user of the machine can {'write' if key == 'data_dir' else 'read'} {key}"
-        yield Finding("file-permissions", "warning", problem, "`chmod o-rwx` it.", settings[key])
+        can, flag = ("read or write", "-R ") if key == "data_dir" else ("read", "")
+        problem, remedy = f"every user of the machine can {can} {key}", f"`chmod {flag}o-rwx` it."
+        yield Finding("file-permissions", "warning", problem, remedy, settings[key])
     rotate = "`ss-govern cluster secret --rotate` leads through a change."
     if machine.has_weak_secret:
         yield Finding("weak-secret", "warning", "the cluster secret is easily guessed", rotate)
     if len(facts.secrets.marks) > 1:
         yield Finding("secret-rotation", "advice", "two cluster secrets are accepted", rotate)
     if settings["access.admin_token_hash"]:
-        remedy = "create permanent credentials, then remove access.admin_token_hash everywhere."
+        remedy = (
+            "switch to a token from `ss-govern access tokens create --role admin`, then remove"
+            " access.admin_token_hash from every node, and restart them in turn."
+        )
         yield Finding("first-token", "advice", "the first admin token still works", remedy)
     if "admin=*" in settings["sso.roles"].replace(" ", "").replace("\n", ";").split(";"):
         problem, remedy = "everybody who can sign on is an admin", "name a group in sso.roles."
@@ -299,7 +305,8 @@ def _peers(facts: Facts) -> Iterator[Finding]:
     }
     for node, why in sorted(rejected.items()):
         problem = f"a process that connected as node {node} was rejected"
-        yield Finding("rejected-node", "warning", problem, "correct it, or stop it.", why, (node,))
+        remedy = remedy_for(why) or "correct it, or stop it."
+        yield Finding("rejected-node", "warning", problem, remedy, why, (node,))
 
 
 def check_access(

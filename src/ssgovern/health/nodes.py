@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from ssgovern import limits
-from ssgovern.health.findings import Finding, by_node, found, grouped
+from ssgovern.health.causes import cause_of
+from ssgovern.health.findings import Finding, by_node, found, grouped, named
 from ssgovern.wire.pb.health_pb2 import CertificateFacts, NodeFacts, NodeReport
 
 Facts = Mapping[int, NodeFacts]
@@ -67,10 +68,15 @@ def _links(reports: Sequence[NodeReport], facts: Facts, live: Sequence[int]) -> 
                 failures.setdefault(link.node_id, {})[source] = link.failure
     for node, why in sorted(failures.items()):
         detail = f"from {by_node(why)}"
-        if node in live:
-            yield found("unreachable", "degraded", [node], detail)
-        else:
-            yield found("unreachable.away", "warning", [node], detail)
+        cause = cause_of(detail)
+        if node not in live:
+            yield found(f"unreachable.away{cause}", "warning", [node], detail)
+            continue
+        dialling = {n for n, each in facts.items() if any(e.node_id == node for e in each.links)}
+        reaching = dialling - why.keys()
+        if reaching and all(each.endswith("does not answer") for each in why.values()):
+            cause, detail = ".path", f"{detail}; it answers {named(reaching)}"
+        yield found(f"unreachable{cause}", "degraded", [node], detail)
     for report in reports:
         if report.error and report.node_id in live and report.node_id not in failures:
             yield found("no-answer", "degraded", [report.node_id], report.error)

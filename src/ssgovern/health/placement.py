@@ -69,8 +69,9 @@ def _serving(status: ClusterStatus) -> Iterator[Finding]:
             "writes-refused", "bad", shards=_shards(count), n=count, least=status.min_in_sync
         )
     for node in away:
+        kind = ".candidate" if node.candidate else ".leaving" if node.leaving else ""
         finding = found(
-            "node-away.candidate" if node.candidate else "node-away",
+            f"node-away{kind}",
             "degraded",
             [node.node_id],
             name=f"{node.name}, {node.address}",

@@ -55,6 +55,37 @@ _SAME_KEYS = (
         "在 `ss-govern config rotate-key` 成功之前，不要丢弃任何密钥。"
     ),
 )
+_UNREACHABLE = (
+    "{nodes} cannot be reached at its advertised address",
+    "无法通过通告地址连接节点 {ids}",
+)
+_CUT_OFF = "other nodes cannot connect to {nodes}", "其他节点无法连接节点 {ids}"
+_CAUSES = {
+    "expired": (
+        (
+            "renew its certificate; the node reloads the files. With the CA of `cluster init`:"
+            " `ss-govern tls init --out cluster/operator --hosts HOST,...`."
+        ),
+        (
+            "请更新它的证书，节点会自动重新加载。使用 `cluster init` 的 CA 时："
+            "`ss-govern tls init --out cluster/operator --hosts HOST,...`。"
+        ),
+    ),
+    "secret": (
+        "copy the cluster's secret to the node that differs; cluster.secret_file is reloaded.",
+        "把集群密钥复制到不一致的节点；cluster.secret_file 会自动重新加载。",
+    ),
+    "stranger": (
+        (
+            "start the node that has another cluster's data on its own data directory. If that is"
+            " lost, it needs an empty one and a new id: see docs/cluster.md, Replace a dead node."
+        ),
+        (
+            "让持有其他集群数据的节点改用它自己的数据目录启动。如果该目录已丢失，"
+            "则需要空目录和新的 id：见 docs/cluster.zh-CN.md 的“替换故障节点”。"
+        ),
+    ),
+}
 
 _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
     # --- placement
@@ -147,6 +178,13 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
             ),
         ),
     ),
+    "node-away.leaving": (
+        _AWAY,
+        (
+            "{nodes} ({name}) is leaving: it is removed once other nodes hold its shards.",
+            "节点 {ids}（{name}）正在退出：其分片迁到其他节点后即被移除。",
+        ),
+    ),
     "node-away.candidate": (
         _AWAY,
         (
@@ -206,7 +244,7 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
     ),
     # --- the nodes' facts
     "unreachable": (
-        ("{nodes} cannot be reached at its advertised address", "无法通过通告地址连接节点 {ids}"),
+        _UNREACHABLE,
         (
             (
                 "check its listen.host and listen.advertise, the firewall, that its certificate"
@@ -219,21 +257,31 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
     ),
     "unreachable.away": (
-        ("other nodes cannot connect to {nodes}", "其他节点无法连接节点 {ids}"),
+        _CUT_OFF,
         (
             "start it. If it runs, or exits at once, its log names the cause.",
             "请启动它。如果它已在运行或启动后立即退出，其日志会说明原因。",
         ),
     ),
+    "unreachable.path": (
+        _UNREACHABLE,
+        (
+            "only some nodes fail to reach it: check the firewalls and routes between them and it.",
+            "只有部分节点连不上它：请检查它们之间的防火墙和路由。",
+        ),
+    ),
+    **{f"unreachable.{cause}": (_UNREACHABLE, remedy) for cause, remedy in _CAUSES.items()},
+    **{f"unreachable.away.{cause}": (_CUT_OFF, remedy) for cause, remedy in _CAUSES.items()},
     "no-answer": (
         ("{nodes} does not answer", "节点 {ids} 无响应"),
         (
             (
-                "read its log: it may be restarting, overloaded, or at its limit of connections."
+                "if it has just started, try again. Otherwise read its log: it may be"
+                " restarting, overloaded, or at its limit of connections."
                 " Or the network drops large packets: compare the MTUs."
             ),
             (
-                "请查看其日志：它可能正在重启、过载，或连接数已达上限。"
+                "如果它刚启动，请稍后再试。否则请查看其日志：它可能正在重启、过载，或连接数已达上限。"
                 "也可能是网络丢弃了大包：请比较 MTU。"
             ),
         ),

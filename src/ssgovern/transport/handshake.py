@@ -302,7 +302,7 @@ def _check_belongs(me: PeerIdentity, peer: PeerHello) -> None:
         raise PeerRefusedError(
             f"node {peer.node_id} belongs to cluster {peer.cluster_id.hex()} and node "
             f"{me.node_id} to cluster {me.cluster_id.hex()}: correct the addresses, or give the "
-            "node that is to join an empty data directory"
+            "node that is to join an empty data directory, and a new id if its id has been used"
         )
     if me.cluster_id and peer.cluster_id:
         # Do not compare the configured candidates, which may be stale. Once the cluster is founded,

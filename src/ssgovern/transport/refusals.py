@@ -31,5 +31,9 @@ class Refusals:
 
     def recent(self) -> dict[int, str]:
         """Return the reasons, except for nodes that have stopped trying."""
-        since_ms = self._now_ms() - _RECENT_MS
-        return {node: why for node, (why, at_ms) in self._last.items() if at_ms >= since_ms}
+        now_ms = self._now_ms()
+        return {
+            node: f"{why} (last seen {(now_ms - at_ms) // 1000} s ago)"
+            for node, (why, at_ms) in self._last.items()
+            if now_ms - at_ms <= _RECENT_MS
+        }

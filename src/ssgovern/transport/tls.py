@@ -592,7 +592,10 @@ class TlsListener:
             if len(self._logged) >= limits.TLS_FAULTS_LOGGED_MAX:
                 self._logged.clear()
             self._logged[key] = None
-            log.warning("no TLS connection with %s: %s", *key)
+            if key[1] == _closed_early(dialler=False):
+                log.info("no TLS connection with %s: %s, as a check of the port does", *key)
+            else:
+                log.warning("no TLS connection with %s: %s", *key)
 
 
 class _Refusing(asyncio.Protocol):

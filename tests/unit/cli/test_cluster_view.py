@@ -132,6 +132,12 @@ def test_a_healthy_cluster_needs_no_advice() -> None:
             "If it never does: `ss-govern cluster leave 4`",
         ),
         (
+            {"nodes": (node(1), node(2), node(3), node(4, live=False, leaving=True))},
+            "degraded",
+            "1 node away",
+            "is leaving",
+        ),
+        (
             {"shards_below_copies": 9, "nodes": (node(1), node(2))},
             "degraded",
             "9 shards are below 3 copies",

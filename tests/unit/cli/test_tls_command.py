@@ -62,3 +62,11 @@ def test_invalid_usage_is_reported(arguments: tuple[str, ...], words: str, tmp_p
     result = run("tls", *arguments)
     assert result.exit_code == 2
     assert words in result.output
+
+
+def test_a_renewed_certificate_is_named_after_its_host(tmp_path: Path) -> None:
+    """Regression: node 3's new certificate was called `node-1.pem`."""
+    assert run("cluster", "init", "10.0.0.3", "--out", str(tmp_path)).exit_code == 0
+    for name in ("node-10.0.0.3", "node-10.0.0.3-2"):
+        result = run("tls", "init", "--out", str(tmp_path / "operator"), "--hosts", "10.0.0.3,a")
+        assert f"{name}.pem   and its key, {tmp_path}/operator/{name}.key" in result.output

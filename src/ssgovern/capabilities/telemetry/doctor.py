@@ -41,6 +41,8 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         problem = f"a collector cannot be queried through {named(failed)}"
         yield Finding("collector", "warning", problem, _READ_ITS_LOG, by_node(failed))
     collectors = {each.id: each for answer in answers.values() for each in answer.collectors}
+    if collectors:
+        visit.note("collector", ", ".join(sorted(collectors)))
     for collector in collectors.values():
         for finding in _of_collector(collector):
             yield finding
@@ -107,4 +109,5 @@ async def _of_alarms(registry: Registry) -> AsyncIterator[Finding]:
         yield Finding("alarms", "warning", problem, see, "; ".join(alarms.problems))
     elif alarms.rules and not alarms.receivers:
         problem = f"alarms in {registry.namespace} reach nobody"
-        yield Finding("alarms", "advice", problem, "set telemetry.receivers_file.")
+        remedy = "set telemetry.receivers_file, and restart the node or collector."
+        yield Finding("alarms", "advice", problem, remedy)

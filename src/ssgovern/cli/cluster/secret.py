@@ -75,7 +75,10 @@ async def secret(target: Target, file: Path | None, rotate: bool) -> int:
         click.echo(text)
         return EXIT_OK
     write_new(file, text + "\n", mode=0o600)
-    click.echo(f"{file}: copy it to every node, and set cluster.secret_file to its path")
+    click.echo(
+        f"{file}: copy it to every node. In a new cluster, set cluster.secret_file to its path"
+    )
+    click.echo("To change a running cluster's secret, follow `cluster secret --rotate` instead.")
     return EXIT_OK
 
 
@@ -158,9 +161,10 @@ def next_step(nodes: Sequence[NodeSecrets]) -> RotationStep:
 
 def _begin(reachable: Sequence[NodeSecrets], away: Sequence[int]) -> RotationStep:
     (mark,) = {mark: None for node in reachable for mark in node.accepts}
-    done = (
-        f"Every node accepts {mark} and no other secret. If you were changing it, that is done: "
-        "delete the copies of new.secret."
+    done = f"Every node accepts {mark} and no other secret: no change is under way."
+    tidy = (
+        "After a change, copy new.secret over cluster/operator/cluster.secret if `cluster init` "
+        "wrote one, and delete the copies of new.secret."
     )
     older = [node for node in reachable if node.accepts_older]
     if older:
@@ -173,6 +177,8 @@ def _begin(reachable: Sequence[NodeSecrets], away: Sequence[int]) -> RotationSte
         "  ss-govern cluster secret --file new.secret",
         "and copy new.secret to the machine of every node.",
         *_add(reachable),
+        "",
+        tidy,
     )
     return RotationStep("begin", _ids(reachable), (*lines, *_unreachable_note(away)))
 

@@ -89,7 +89,7 @@ def _show(found: Examination) -> None:
     facts: dict[str, str | Cell] = {"health": Cell("UNKNOWN: no node answered", "bad")}
     if found.health is not None:
         facts = {"health": health_cell(found.health), "version": by_node(found.health.versions)}
-    print_facts(facts)
+    print_facts(facts | {name: visible(text) for name, text in found.notes.items()})
     for each in found.findings:
         label = toned(f"{each.level.upper():<8}", _TONES[each.level], sys.stdout)
         click.echo(f"\n{label}  {visible(each.problem)}  [{visible(each.check)}]")

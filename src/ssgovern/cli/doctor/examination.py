@@ -19,6 +19,7 @@ from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
 from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
+from ssgovern.health.causes import with_causes
 from ssgovern.health.checklist import check_access, check_list
 from ssgovern.health.findings import LEVELS, Finding, Health, from_wire
 from ssgovern.health.nodes import facts_of, span
@@ -41,6 +42,7 @@ class Examination:
     status: ClusterStatus | None = None
     health: Health | None = None
     reports: list[pb.NodeReport] = field(default_factory=list)
+    notes: dict[str, str] = field(default_factory=dict)
 
     @property
     def faults(self) -> int:
@@ -69,7 +71,7 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
         if is_admin and status.nodes:
             found.findings += check_list(status, facts)
             found.findings += await _check_contents(registry, status, found)
-    found.findings.sort(key=lambda each: LEVELS.index(each.level))
+    found.findings = sorted(with_causes(found.findings), key=lambda e: LEVELS.index(e.level))
     return found
 
 
@@ -102,7 +104,7 @@ async def _check_contents(
     except SsGovernError as error:
         return [_not_checked("namespaces", error)]
     clients = [registry._scoped(name, None) for name in names[:_NAMESPACES_MAX]]
-    visit = DoctorVisit(clients, status, facts, median_low(times))
+    visit = DoctorVisit(clients, status, facts, median_low(times), found.notes.__setitem__)
     checks: dict[str, DoctorCheck] = {"access": _access}
     checks |= {c.name or "registry": check for c, check in with_component(lambda c: c.doctor)}
     async with TaskGroup() as group:

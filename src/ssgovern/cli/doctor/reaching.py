@@ -18,6 +18,7 @@ from ssgovern.client.connecting.addresses import parse_addresses
 from ssgovern.client.connecting.tls import dialler_of
 from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnauthenticatedError
+from ssgovern.health.causes import remedy_for
 from ssgovern.health.checklist import host_of
 from ssgovern.health.findings import Finding, by_node, named
 from ssgovern.health.nodes import Facts
@@ -81,8 +82,11 @@ class Reached(NamedTuple):
         """Describe the failure. `whose` says where the address comes from."""
         assert self.failed is not None, "only a failure is a finding"
         problem, remedy = _STEPS[self.failed]
+        remedy, nodes = remedy_for(self.why) or remedy, tuple(nodes)
+        if self.failed == "port" and not nodes:
+            remedy += " If it has left the cluster, drop it from --server or SS_GOVERN_SERVER."
         problem = f"{self.address} ({whose}), from this machine: {problem}"
-        return Finding(f"reach-{self.failed}", "warning", problem, remedy, self.why, tuple(nodes))
+        return Finding(f"reach-{self.failed}", "warning", problem, remedy, self.why, nodes)
 
 
 async def reach_all(target: Target, addresses: Iterable[str]) -> list[Reached]:
@@ -151,7 +155,9 @@ def check_reached(
                 "warning",
                 f"the node at {each.address} ({whose}) stands alone, or is in another cluster",
                 "its clients see other data. Correct the address; or give that node this cluster's"
-                " [cluster] section, and move its data_dir aside.",
+                " [cluster] section, and move its data_dir aside. If this cluster knows its id from"
+                " another data directory, it needs a new id: see docs/cluster.md, Replace a dead"
+                " node.",
                 f"its cluster id is {each.cluster_id.hex() or 'not set'}",
                 tuple(nodes),
             )

@@ -35,6 +35,8 @@ class DoctorVisit(NamedTuple):
     facts: Facts
     now_ms: int
     """The time by the nodes' clocks."""
+    note: Callable[[str, str], None] = lambda _name, _text: None
+    """Adds a line to the head of the report."""
 
     @property
     def spans_machines(self) -> bool:

@@ -390,5 +390,12 @@ def restore(
     print_facts(facts)
     if not restored.access:
         click.echo(f"Set up access control: ss-govern access init --data-dir {data_dir}")
-    click.echo(f"Start it: ss-govern server --data-dir {data_dir} --node-id {node_id}")
+    nodes = found.manifest.cluster.get("nodes")
+    if isinstance(nodes, list) and len(nodes) > 1:
+        click.echo(
+            f"Start node {node_id} on {data_dir}, and the other candidates on empty data"
+            " directories, each with its usual configuration: ss-govern server --config FILE"
+        )
+    else:
+        click.echo(f"Start it: ss-govern server --data-dir {data_dir} --node-id {node_id}")
     return EXIT_OK

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import datetime
+import re
+from collections.abc import Iterator
+from itertools import chain, count
 from pathlib import Path
 
 import click
@@ -30,7 +33,7 @@ Examples:
 \b
 Anyone who can read DIR can impersonate any node. For production, use `ss-govern cluster init`
 or your own CA (docs/tls.md lists the requirements). If DIR has a CA, such as the folder `operator`
-of `cluster init`, that CA issues the certificates.
+of `cluster init`, that CA issues the certificates; there they are named after their first host.
 """
 
 
@@ -83,17 +86,15 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
     try:
         out.mkdir(parents=True, exist_ok=True, mode=0o700)
         authority = _authority(out, now, made)
-        number = 1
         for names in hosts:
             each = [host.strip() for host in names.split(",") if host.strip()]
             if not each:
                 raise InvalidArgumentError(
                     f"--hosts {names!r}: expected at least one host", field="hosts"
                 )
-            while (out / f"node-{number}.pem").exists() or (out / f"node-{number}.key").exists():
-                number += 1
-            node = issue(authority, f"node {number}", each, now, server=True, days=days)
-            made.append(_write(out, f"node-{number}", node))
+            label = _free_label(out, each[0])
+            node = issue(authority, f"node {label}", each, now, server=True, days=days)
+            made.append(_write(out, f"node-{label}", node))
         if not (out / "client.pem").exists():
             client = issue(authority, "client", (), now, server=False, days=days)
             made.append(_write(out, "client", client))
@@ -105,6 +106,16 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
     testing = "for testing only: " if out / "ca.pem" in made else ""
     click.echo(f"{testing}anyone who can read this directory can impersonate any node", err=True)
     return EXIT_OK
+
+
+def _free_label(out: Path, host: str) -> str:
+    """Return a number, or in the folder of `cluster init`, where nodes have ids, the host."""
+    labels: Iterator[str] = map(str, count(1))
+    if (out / "cluster.json").exists():
+        name = re.sub(r"[^A-Za-z0-9.-]", "_", host)[:50]
+        labels = chain([name], (f"{name}-{number}" for number in count(2)))
+    taken = {path.stem for path in out.iterdir() if path.suffix in (".pem", ".key")}
+    return next(each for each in labels if f"node-{each}" not in taken)
 
 
 def _authority(out: Path, now: datetime.datetime, made: list[Path]) -> CertifiedKey:

@@ -12,6 +12,7 @@ import stat
 from pathlib import Path
 
 from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.membership import identity
 from ssgovern.wire.pb import health_pb2
 
 _INODES_MIN = 1_000
@@ -65,7 +66,12 @@ def describe(config: ServerConfig, settings: dict[str, str]) -> health_pb2.Machi
 
 def _is_open_to_all(directory: str) -> bool:
     # Kubernetes mounts volumes with the mode 777, inside a pod that no other user enters.
-    return bool(_mode(directory) & stat.S_IWOTH) and "KUBERNETES_SERVICE_HOST" not in os.environ
+    if "KUBERNETES_SERVICE_HOST" in os.environ:
+        return False
+    # A directory that others may enter is harmless while its files keep the modes they were given.
+    mode, files = _mode(directory), (identity.FILE, "ticket-keys")
+    is_readable = any(_mode(f"{directory}/{name}") & stat.S_IROTH for name in files)
+    return bool(mode & stat.S_IWOTH or (mode & stat.S_IXOTH and is_readable))
 
 
 def _mode(path: str) -> int:

@@ -220,7 +220,7 @@ class AlarmEvaluator:
         last_id, measured = ledger.last_id, set[watching.RuleKey]()
         for start_ms in starts_ms:
             data = found.intervals[start_ms]
-            measured = watching.evaluate(ledger, rules, data, start_ms + _STEP_MS)
+            measured = watching.evaluate(ledger, rules, data, start_ms + _STEP_MS, now_ms)
         watching.remind(ledger, rules)
         holding.update_holds(ledger, rules, now_ms)
         listed = watching.watched_rules(ledger, rules, measured)
@@ -242,7 +242,7 @@ class AlarmEvaluator:
             self._change_problems = [f"cannot list the changes: {why}"]
 
     async def _add_changes(self, ledger: AlarmLedger, last_id: int, now_ms: int) -> None:
-        # Look up to the present: an event's time lags behind, but `instances` is read live.
+        # Look up to the present: most events' times lag behind.
         found: dict[tuple[str, str], list[RecentChange]] = {}
         for event in ledger.events:
             is_new = event.id > last_id and event.id == event.episode

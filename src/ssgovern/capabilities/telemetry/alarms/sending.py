@@ -39,6 +39,8 @@ _WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")
 """The second is Feishu's."""
 _MAIL_PORTS = {"smtp": 25, "smtp+starttls": 587, "smtps": 465}
 
+_NO_RECEIVERS = "none: set telemetry.receivers_file, and restart the node or collector"
+
 
 class AlarmSender:
     """Sends alarm messages to their receivers.
@@ -94,7 +96,7 @@ class AlarmSender:
         """Send a test message to the named receiver."""
         known = self.receivers()
         if name not in known.receivers:
-            names = ", ".join(known.receivers) or "none: set telemetry.receivers_file"
+            names = ", ".join(known.receivers) or _NO_RECEIVERS
             why = [f"there is no receiver {name!r}; this collector has {names}", *known.problems]
             return SendResult("failed", "; ".join(why))
         now_ms = self._wall_ms()

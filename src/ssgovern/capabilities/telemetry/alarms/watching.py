@@ -65,11 +65,15 @@ class AlarmRules(NamedTuple):
 
 
 def evaluate(
-    ledger: AlarmLedger, rules: AlarmRules, data: Mapping[str, IntervalData], end_ms: int
+    ledger: AlarmLedger,
+    rules: AlarmRules,
+    data: Mapping[str, IntervalData],
+    end_ms: int,
+    now_ms: int = 0,
 ) -> set[RuleKey]:
     """Advance all alarms by the interval that ends at `end_ms`. `data` is by namespace.
 
-    Returns the rules that have something to measure.
+    `now_ms` is when the instances were counted. Returns the rules that have something to measure.
     """
     in_force = dict(rules.in_force(end_ms))
     found = _readings(rules, in_force, data)
@@ -95,7 +99,7 @@ def evaluate(
             continue
         if reading is None and readings.is_zero_if_absent(rule.when, data[alarm.namespace]):
             reading = AlarmReading(0.0, 0.0)
-        room -= _advance(ledger, alarm, rule, reading, may_fire=room > 0) == "firing"
+        room -= _advance(ledger, alarm, rule, reading, now_ms, may_fire=room > 0) == "firing"
         ledger.alarms.append(alarm)
         if progress.phase != "no-data":
             measured.add(rule_key)
@@ -143,23 +147,27 @@ def _advance(
     alarm: TrackedAlarm,
     rule: AlarmRule,
     reading: AlarmReading | None,
+    now_ms: int,
     *,
     may_fire: bool,
 ) -> AlarmChange | None:
     when, before = rule.when, alarm.progress.phase
     is_met = None if reading is None else _is_met(when, reading.value)
     newest = None if reading is None else reading.newest
+    # A count of instances is of this moment, not of a past interval, so the first spans no time.
+    is_live = when.metric == "instances"
+    for_s = rule.for_s + machine.STEP_S if is_live else rule.for_s
     change = machine.advance(
         alarm.progress,
         is_met,
-        rule.for_s if may_fire else math.inf,
+        for_s if may_fire else math.inf,
         rule.clear_after_s,
         is_fading=bool(is_met) and newest is not None and not _is_met(when, newest),
         over_s=when.over_s,
     )
     phase = alarm.progress.phase
     if phase != before:
-        alarm.since_ms = ledger.through_ms
+        alarm.since_ms = max(ledger.through_ms, now_ms) if is_live else ledger.through_ms
     if phase == "ok" and change is None:
         return None
     alarm.level, alarm.metric, alarm.hint = rule.level, when.metric, rule.hint[:_HINT_CHARS_MAX]
@@ -204,7 +212,8 @@ def _announce(
     Later events of an episode go to the same receivers as its first event.
     """
     first = next((each for each in ledger.events if each.id == alarm.episode), None)
-    event = ledger.add_event(alarm, ledger.through_ms, change=change, detail=detail)
+    time_ms = max(ledger.through_ms, alarm.since_ms if alarm.metric == "instances" else 0)
+    event = ledger.add_event(alarm, time_ms, change=change, detail=detail)
     if first is not None:
         receivers = [each.receiver for each in first.messages]
     event.episode, event.fired_ms = (first or event).id, (first or event).time_ms

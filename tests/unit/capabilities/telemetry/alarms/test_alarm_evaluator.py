@@ -158,6 +158,7 @@ class AlarmWorld:
         windows_s = {10, *(s for e in rules.alarms.values() for s in readings.windows_s(e.when))}
         for start_ms, data in found.items():
             story = self.story[: (start_ms - START_MS) // 10_000 + 1]
+            data["prod"].instances = {"orders": int(self.story[-1:] != "x")}
             for window_s in windows_s:
                 if letters := story[-window_s // 10 :].replace(" ", ""):
                     calls, errors = (self.calls * n for n in (len(letters), letters.count("x")))
@@ -510,3 +511,14 @@ def test_an_alarm_names_changes_but_does_not_depend_on_them() -> None:
     world.changes = None
     assert world.play("xxx")[2:] == ["firing"]
     assert world.ledger.problems == ["cannot list the changes: down"]
+
+
+@pytest.mark.parametrize(("for_s", "calm"), [(0, ".."), (10, "..x..x"), (30, "..xxx")])
+def test_missing_instances_fire_only_after_for_and_are_dated_then(for_s: int, calm: str) -> None:
+    """Regression: the first count stood for 10 s, and was dated 15 s or more before it was made."""
+    world = AlarmWorld()
+    rule = f"{{name: gone, when: {{metric: instances, below: 1}}, for: {for_s}s, tell: [ops]}}"
+    world.alarm_rules = {("prod", "*", "gone"): rule_of("alarm", rule)}
+    assert world.play(calm) == []
+    assert world.play("x") == ["firing"]
+    assert world.received[0].time_ms == world.now_ms
