@@ -17,6 +17,7 @@ from ssgovern.health.nodes import Facts, span
 from ssgovern.model.hosts import is_loopback
 from ssgovern.wire.pb.access_pb2 import AccessChanged
 from ssgovern.wire.pb.health_pb2 import NodeFacts
+from ssgovern.wire.pb.native_pb2 import AuditEntry
 
 _DAY_MS = 86_400_000
 _DESCRIPTORS_MIN = 8_000
@@ -334,6 +335,19 @@ def check_access(
                 "give its programs a new one, then `ss-govern access tokens revoke` it.",
                 token.note,
             )
+
+
+def check_denials(entries: Iterable[AuditEntry], now_ms: int) -> Iterator[Finding]:
+    """Name those who were repeatedly denied the same action in the last hour."""
+    denied = Counter(
+        (each.who, each.action)
+        for each in entries
+        if each.outcome == "permission_denied" and now_ms - each.time_ms < _DAY_MS / 24
+    )
+    if often := [f"{who}: {what}, {n} times" for (who, what), n in denied.most_common(5) if n > 2]:
+        problem = "clients were repeatedly denied a request in the last hour"
+        remedy = "see `ss-govern audit`; if they need the right, give them a role that has it."
+        yield Finding("denied", "advice", problem, remedy, "; ".join(often))
 
 
 def _anonymous(settings: Mapping[str, str], actions: Mapping[str, set[str]]) -> Iterator[Finding]:

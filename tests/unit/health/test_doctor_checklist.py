@@ -11,7 +11,7 @@ from health_reports import DAY_MS, NOW_MS, sound
 from ssgovern.cli.doctor.reaching import Reached, check_reached, closed_ports
 from ssgovern.client.operating.administration import status_from_wire
 from ssgovern.client.values import ClusterStatus
-from ssgovern.health.checklist import check_access, check_list
+from ssgovern.health.checklist import check_access, check_denials, check_list
 from ssgovern.health.nodes import facts_of
 from ssgovern.node.health.redaction import RecentWarnings, scrubbed
 from ssgovern.wire.pb import access_pb2, native_pb2
@@ -124,3 +124,19 @@ def test_half_of_a_protocol_behind_a_firewall_is_a_fault(first: str, second: str
     assert [e.level for e in closed_ports({first: open_, second: closed})] == ["warning"]
     assert [e.level for e in closed_ports({first: closed, second: closed})] == ["advice"] * 2
     assert [e.level for e in closed_ports({first: {1: "", 2: "no"}})] == ["warning"]
+
+
+def test_repeated_denials_are_advice() -> None:
+    """Single and old ones are not named, and names stay in the detail."""
+    entries = [
+        native_pb2.AuditEntry(who=who, action="register", outcome=outcome, time_ms=NOW_MS - age_ms)
+        for who, outcome, age_ms, times in (
+            ("shop", "permission_denied", 0, 3),
+            ("once", "permission_denied", 0, 1),
+            ("old", "permission_denied", DAY_MS, 3),
+            ("fine", "ok", 0, 3),
+        )
+        for _ in range(times)
+    ]
+    found = check_denials(entries, NOW_MS)
+    assert [(each.level, each.detail) for each in found] == [("advice", "shop: register, 3 times")]

@@ -1,4 +1,7 @@
-"""Runs all of `doctor`'s checks. Invariant: a check that cannot run is itself a fault."""
+"""Runs all of `doctor`'s checks. Invariant: a check that cannot run is itself a fault.
+
+The exception is a check that could only give advice.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +18,17 @@ from ssgovern.cli.doctor import reaching
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit, ask_every_node
 from ssgovern.cli.options import Target
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.client.operating.audit import audit_page
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
 from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.health.causes import with_causes
-from ssgovern.health.checklist import check_access, check_list
+from ssgovern.health.checklist import check_access, check_denials, check_list
 from ssgovern.health.findings import LEVELS, Finding, Health, from_wire
 from ssgovern.health.nodes import facts_of, span
 from ssgovern.health.placement import health_of
+from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
@@ -105,7 +110,7 @@ async def _check_contents(
         return [_not_checked("namespaces", error)]
     clients = [registry._scoped(name, None) for name in names[:_NAMESPACES_MAX]]
     visit = DoctorVisit(clients, status, facts, median_low(times), found.notes.__setitem__)
-    checks: dict[str, DoctorCheck] = {"access": _access}
+    checks: dict[str, DoctorCheck] = {"access": _access, "denials": _denials}
     checks |= {c.name or "registry": check for c, check in with_component(lambda c: c.doctor)}
     async with TaskGroup() as group:
         tasks = [group.create_task(_run(name, check, visit)) for name, check in checks.items()]
@@ -146,4 +151,16 @@ async def _access(visit: DoctorVisit) -> AsyncIterator[Finding]:
         for name, role in BUILT_IN.items()
     }
     for each in check_access(state, built_in, visit.facts, visit.now_ms):
+        yield each
+
+
+async def _denials(visit: DoctorVisit) -> AsyncIterator[Finding]:
+    registry = visit.namespaces[0]
+    deadline = registry._deadline(None)
+    try:
+        page = await audit_page(registry._session, limit=AUDIT_PAGE_MAX, deadline=deadline)
+    except SsGovernError as error:
+        yield replace(_not_checked("the audit log", error), level="advice")
+        return
+    for each in check_denials(page.entries, visit.now_ms):
         yield each

@@ -1,0 +1,98 @@
+"""`doctor`'s checks of site links, rollouts, transactions and gateways, on canned answers."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace as Canned
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from health_reports import DAY_MS, NOW_MS
+
+from ssgovern.capabilities.rollouts import doctor as rollouts
+from ssgovern.capabilities.rollouts.bodies import RolloutList
+from ssgovern.capabilities.rules import doctor as rules
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.capabilities.sites import doctor as sites
+from ssgovern.capabilities.sites.status import LinkReport
+from ssgovern.capabilities.transactions import doctor as transactions
+from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit
+
+
+def said(check: DoctorCheck, registry: Mock) -> list[str]:
+    async def run() -> list[str]:
+        registry.namespace = "prod"
+        visit = DoctorVisit([registry], Mock(), {}, NOW_MS)
+        return [f"{each.level} {each.check}: {each.detail}" async for each in check(visit)]
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("age_ms", "problems", "expected"),
+    [(0, "", []), (DAY_MS, "", ["warning site-link: "]), (0, "no", ["warning site-link: no"])],
+)
+def test_site_links(age_ms: int, problems: str, expected: list[str]) -> None:
+    """A link is named if it is stale, or reports a problem."""
+    report = LinkReport("link", in_step_ms=NOW_MS - age_ms, problems=problems)
+    registry = AsyncMock()
+    registry.services.return_value = [Canned(service="site-west")]
+    registry.get.return_value = [report.to_instance()]
+    assert said(sites.check, registry) == expected
+
+
+@pytest.mark.parametrize(
+    ("fields", "levels"),
+    [
+        ({}, []),
+        ({"problem": "cannot publish"}, ["warning"]),
+        ({"since_ms": NOW_MS - DAY_MS, "waits_for": "calls"}, ["warning"]),
+        ({"since_ms": NOW_MS - DAY_MS, "is_on_hold": True}, ["advice"]),
+    ],
+)
+def test_rollouts(fields: dict[str, Any], levels: list[str]) -> None:
+    """A long wait for a person is only advice."""
+    rollout = {"namespace": "prod", "group": "default", "service": "pay", "number": 1} | {
+        "plan": {"to": "2"},
+        "state": "judging",
+        "started_ms": 1,
+        "since_ms": NOW_MS,
+    }
+    body = RolloutList.model_validate({"rollouts": [rollout | fields]}).model_dump_json()
+    registry = Mock()
+    registry.capability.return_value.ask = AsyncMock(return_value=Canned(body_json=body))
+    assert [each.split()[0] for each in said(rollouts.check, registry)] == levels
+
+
+@pytest.mark.parametrize("stuck", [0, 1])
+def test_transactions(stuck: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Stuck ones are named with their problem."""
+    operator = AsyncMock()
+    listed = [Canned(id="t1", problem="refused")] * stuck
+    operator.unfinished.return_value = Canned(stuck=stuck, transactions=listed)
+    monkeypatch.setattr(transactions, "TransactionOperator", lambda _: operator)
+    assert said(transactions.check, Mock()) == ["warning transactions-stuck: t1: refused"] * stuck
+
+
+@pytest.mark.parametrize(
+    ("kind", "rejections", "expected"),
+    [
+        ("entry", [""], []),
+        ("route", [], []),
+        ("entry", [], ["warning gateway-missing: "]),
+        ("entry", ["", "no key"], ["warning rule-rejected: no key"]),
+    ],
+)
+def test_gateways(
+    kind: str, rejections: list[str], expected: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only entries need a follower, and every follower must obey."""
+    listed = [Canned(name=DocumentName("pay", kind))]
+    monkeypatch.setattr(RuleStore, "listed", AsyncMock(return_value=listed))
+    registry = Mock()
+    registry.configuration.groups = AsyncMock(return_value=["default"])
+    followers = Canned(subscribers=[Canned(rejection=each) for each in rejections])
+    registry.configuration.followers = AsyncMock(return_value=followers)
+    assert said(rules.check, registry) == expected
