@@ -135,7 +135,8 @@ def test_cluster_settings_return_with_the_cluster(three: Cluster, tmp_path: Path
     three.kill()
     directories = [f"--data-dir={node.data_dir}" for node in three.nodes.values()]
     assert flags in command("backup", tmp_path / "offline.ssgb", *directories)
-    command("restore", tmp_path / "offline.ssgb", "--data-dir", again.nodes[1].data_dir)
+    said = command("restore", tmp_path / "offline.ssgb", "--data-dir", again.nodes[1].data_dir)
+    assert "server --config FILE" in said
     try:
         again.start()
         assert asyncio.run(settings_of(again)) == before
