@@ -390,7 +390,8 @@ def restore(
     print_facts(facts)
     if not restored.access:
         click.echo(f"Set up access control: ss-govern access init --data-dir {data_dir}")
-    nodes = found.manifest.cluster.get("nodes")
+    # A backup of stopped nodes lists only the candidates.
+    nodes = found.manifest.cluster.get("nodes") or found.manifest.cluster.get("candidates")
     if isinstance(nodes, list) and len(nodes) > 1:
         click.echo(
             f"Start node {node_id} on {data_dir}, and the other candidates on empty data"
