@@ -192,3 +192,22 @@ def test_all_files_are_validated_before_import(tmp_path: Path) -> None:
             assert (await configuration.get("d.yaml", group="DEFAULT_GROUP")).type == "yaml"
 
     run(body)
+
+
+def test_an_import_keeps_app_name_beside_other_labels(tmp_path: Path) -> None:
+    """It becomes a label of a new item and of an existing one."""
+    file = tmp_path / "nacos.zip"
+    with zipfile.ZipFile(file, "w") as archive:
+        about = "".join(f"- {{dataId: {each}, group: default, appName: shop}}\n" for each in "ab")
+        archive.writestr(".metadata.yml", f"metadata:\n{about}")
+        for each in "ab":
+            archive.writestr(f"default/{each}", each)
+
+    async def body(target: Target) -> None:
+        async with connected(target) as registry:
+            await registry.configuration.publish("a", "a", labels={"team": "x"})
+            await call(import_items, target, file=file, **IMPORT)
+            labels = [(await registry.configuration.get(each)).labels for each in "ab"]
+            assert labels == [{"team": "x", "appName": "shop"}, {"appName": "shop"}]
+
+    run(body)

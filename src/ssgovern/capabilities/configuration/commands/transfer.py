@@ -20,7 +20,12 @@ from ssgovern.capabilities.configuration.commands.sync import (
 )
 from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
 from ssgovern.capabilities.configuration.content.dumps import Dump, is_dump
-from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC, Packed
+from ssgovern.capabilities.configuration.content.layouts import (
+    NACOS_GROUP,
+    PUBLIC,
+    Packed,
+    with_app,
+)
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (
     Archive,
@@ -30,7 +35,7 @@ from ssgovern.capabilities.configuration.content.zips import (
 )
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.values import ConfigItem
+from ssgovern.capabilities.configuration.sdk.values import ConfigItem, ConfigVersion
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
@@ -398,8 +403,8 @@ class _ImportPlan:
         self._archive = archive
         self._secrets = secrets
         self._invalid_as_text = invalid_as_text
-        self._types: dict[str, Mapping[str, str]] = {}
-        """The types of the existing items, by group and name."""
+        self._present: dict[str, Mapping[str, ConfigVersion]] = {}
+        """The versions of the existing items, by group and name."""
 
     async def add(self, group: str, item: Packed) -> None:
         """Plan an item for a group. Its content is read again when it is published."""
@@ -426,8 +431,11 @@ class _ImportPlan:
             return again.content
 
         checksum = hashlib.sha256(unpacked.content).hexdigest()
+        labels, present = item.labels, self._present[group].get(item.name)
+        if item.app and present and not labels:
+            labels = present.labels
         self.wanted[group][item.name] = DesiredItem(
-            checksum, read, type_, item.description, item.labels, secret
+            checksum, read, type_, item.description, with_app(labels, item.app), secret
         )
 
     async def _checked_type(
@@ -436,10 +444,11 @@ class _ImportPlan:
         """Return the type that an item will have. Raises if its name or its syntax is invalid."""
         check_name("group", group)
         check_name("item", item.name)
-        if group not in self._types:
-            present = await self._configuration.items(group=group)
-            self._types[group] = {each.name: each.version.type for each in present}
-        type_ = item.type or self._types[group].get(item.name) or type_of(item.name)
+        if group not in self._present:
+            listed = await self._configuration.items(group=group)
+            self._present[group] = {each.name: each.version for each in listed}
+        present = self._present[group].get(item.name)
+        type_ = item.type or (present.type if present else "") or type_of(item.name)
         try:
             await check_file(self._configuration, group, item.name, content, type_, secret=secret)
         except InvalidArgumentError:

@@ -72,6 +72,7 @@ class Dump:
         group = DEFAULT_GROUP if _group(row) == NACOS_GROUP else _group(row)
         about = {"group": group, "dataId": row.text("data_id"), "type": row.text("type")}
         about |= {"desc": row.text("c_desc"), "configTags": ",".join(tags)}
+        about["appName"] = row.text("app_name")
         path, content = _path(row), row.text("content").encode()
         if path not in self._contents:
             self.listing.items.append(described(path, about))

@@ -27,7 +27,7 @@ PUBLIC = "public"
 """Nacos's default namespace, which its tables also spell as an empty tenant."""
 METADATA = ".metadata.yml"
 METADATA_V1 = ".meta.yml"
-"""Holds only the names of applications, which items do not have."""
+"""Holds only the names of applications, which only the Nacos port imports."""
 _SYSTEM = re.compile(r"__MACOSX|\.DS_Store|Thumbs\.db|desktop\.ini|\._.*", re.IGNORECASE)
 
 
@@ -60,6 +60,11 @@ class ArchiveListing:
     def leave_out(self, name: str, kind: str) -> None:
         """Note that a file or folder is not imported."""
         self.left_out[TransferNote(name, kind)] = None
+
+
+def with_app(labels: Mapping[str, str] | None, app: str) -> Mapping[str, str] | None:
+    """Add Nacos's `appName`, if there is one, as the label that the Nacos port reads."""
+    return {**(labels or {}), "appName": app} if app else labels
 
 
 def noise_in(path: str) -> TransferNote | None:

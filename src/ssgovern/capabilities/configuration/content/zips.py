@@ -78,6 +78,8 @@ class Unpacked(NamedTuple):
     content: bytes
     form: str = ""
     """The file's original form if the content had to be converted, else empty. See `SavedFile`."""
+    app: str = ""
+    """Nacos's `appName`. See `with_app`."""
 
 
 class Archive:
@@ -161,7 +163,7 @@ class Archive:
             self.listing.leave_out(item.path, "empty")
             return None
         return Unpacked(
-            item.group, item.name, item.type, item.description, item.labels, content, form
+            item.group, item.name, item.type, item.description, item.labels, content, form, item.app
         )
 
     def text_if_present(self, path: str) -> str:
@@ -262,6 +264,7 @@ def unpack_all(
                 f"more than {limits.CONFIG_CONSOLE_ZIP_FILES_MAX} items or {bytes_max >> 20} MiB:"
                 " use ss-govern config import",
                 limit=bytes_max,
+                items_max=limits.CONFIG_CONSOLE_ZIP_FILES_MAX,
             )
         found.append(item)
     return found, list(archive.listing.left_out), archive.listing.remarks
