@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from access_site import Guarded, bearer
-from test_console_config import send
+from test_console_config import reviewed, send
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
@@ -148,3 +148,70 @@ def test_a_nacos_export_lands_where_nacos_clients_read(site: Guarded) -> None:
     done(site, "import", zipped("DEFAULT_GROUP/a", "G/b"))
     done(site, "import", zipped("DEFAULT_GROUP/c") | {"keep_groups": "yes"})
     assert listed(page(site, "ns=dev")) == ("dev/DEFAULT_GROUP/c", "dev/G/b", "dev/default/a")
+
+
+def importing(files: dict[str, str]) -> dict[str, str]:
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w") as archive:
+        for path, content in files.items():
+            archive.writestr(path, content)
+    return {"file": b64encode(file.getvalue()).decode(), "ns": "dev"}
+
+
+def test_the_namespace_public_is_pointed_out(site: Guarded) -> None:
+    """Nacos's clients do not read it, whether an item is created, copied or imported there."""
+    headers = {"accept": "text/html", **bearer("config-publisher")}
+    for answer in (
+        site.ask("/config/edit?ns=public&item=a", headers=headers),
+        send(site, "/review/config/copy", {"ticked": ITEMS[0], "ns": "public"}),
+        send(site, "/review/config/import", importing({"G/a": "a"}) | {"ns": "public"}),
+    ):
+        assert answer.text.count("For them, choose default") == 1
+
+
+def test_an_import_keeps_app_name_beside_other_labels(site: Guarded) -> None:
+    """It becomes a label of a new item and of an existing one."""
+    path, admin = "/api/v1/namespaces/dev/config/G", bearer("admin")
+    site.ask(f"{path}/a", "PUT", headers=admin, json={"content": "a", "labels": {"team": "x"}})
+    about = "".join(f"- {{dataId: {each}, group: G, appName: shop}}\n" for each in "ab")
+    done(
+        site, "import", importing({"G/a": "a", "G/b": "b", ".metadata.yml": f"metadata:\n{about}"})
+    )
+    labels = [site.ask(f"{path}/{each}", headers=admin).json()["labels"] for each in "ab"]
+    assert labels == [{"team": "x", "appName": "shop"}, {"appName": "shop"}]
+
+
+def test_a_refused_import_names_the_command(site: Guarded) -> None:
+    """The options are those that the file needs."""
+    form = importing({"G/a.json": "{", "G/b": "b"})
+    assert "--invalid-as-text" in send(site, "/review/config/import", form).text
+    form = importing({f"G/{n}": "a" for n in range(501)})
+    assert done(site, "import", form)["detail"].endswith("config import FILE --for-nacos -n dev")
+
+
+def test_a_star_in_a_name_stands_for_any_text(site: Guarded) -> None:
+    """The parts around it must come in order."""
+    assert listed(page(site, "q=shop*")) == listed(page(site, "q=*sh*db*")) == ITEMS[::2]
+    assert not listed(page(site, "q=db*shop"))
+
+
+def test_an_empty_later_page_does_not_deny_earlier_matches(site: Guarded) -> None:
+    """Its items may have been replaced or deleted since."""
+    html = page(site, "text=redis&after_ns=test&after_group=default&after=z")
+    assert "No further items" in html
+    assert "No item here matches" not in html
+
+
+def test_a_search_names_the_trials_that_it_skips(site: Guarded) -> None:
+    """Programs already use their text."""
+    site.publish("a: 1\n", ServiceKey("prod", "default", "orders.yaml"))
+    form = reviewed(site, {"content": "h: new\n", "type": "yaml", "version": "1"})
+    trial = form | {"to": "some", "percent": "10"}
+    assert send(site, "/do/config/prod/default/orders.yaml/publish", trial).is_success
+    assert "prod/orders.yaml" in page(site, "text=new").partition("Not searched")[2]
+
+
+def test_a_namespace_without_rights_offers_no_action(site: Guarded) -> None:
+    """A right in another namespace does not count."""
+    assert 'id="export"' in page(site, "ns=prod", "shop")
+    assert not re.search('id="(new-item|import|export|copy)"', page(site, "ns=test", "shop"))

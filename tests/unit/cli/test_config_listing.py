@@ -55,4 +55,4 @@ def test_http_and_the_console_name_what_a_search_left_out() -> None:
     page = site.ask("/api/v1/namespaces/prod/config/default?search=主机").json()
     assert [each["name"] for each in page["items"]] == ["web"]
     assert page["left_out"] == [{"name": "old", "reason": "binary"}]
-    assert "prod/old" in site.ask("/config?ns=prod&text=主机").text.partition("not UTF-8 (1):")[2]
+    assert "prod/old" in site.ask("/config?ns=prod&text=主机").text.partition("on trial (1):")[2]

@@ -39,7 +39,7 @@ def find_items(
     shards = mask_from_wire(request.shards) or ALL_SHARDS
     check_holds(registry.placement, shards)
     size = min(request.page_size or limits.LIST_PAGE_MAX, limits.LIST_PAGE_MAX)
-    namespace, name = request.namespace, request.name.lower()
+    namespace, parts = request.namespace, [each for each in request.name.lower().split("*") if each]
     first = topic_of(CONFIG, ServiceKey(namespace, request.group, ""))
     after = topic_of(CONFIG, key_from_wire(request.after))
     start = max(first, after._replace(service=f"{after.service}\0"))
@@ -52,7 +52,7 @@ def find_items(
             break
         if (
             is_in_group
-            and name in key.service.lower()
+            and _has_in_order(key.service.lower(), parts)
             and (namespace or key.namespace != SYSTEM_NAMESPACE)
             and shards >> (shard := shard_of(*key)) & 1
         ):
@@ -74,6 +74,14 @@ def find_items(
     return response
 
 
+def _has_in_order(name: str, parts: list[str]) -> bool:
+    for part in parts:
+        _, found, name = name.partition(part)
+        if not found:
+            return False
+    return True
+
+
 def _line_of(item: Item, search: str) -> tuple[pb.ConfigItem | None, int]:
     """Return an item's line if it matches or cannot be searched, and the search's cost in bytes."""
     version = item.present
@@ -82,6 +90,8 @@ def _line_of(item: Item, search: str) -> tuple[pb.ConfigItem | None, int]:
     found, left_out, cost_bytes = None, "", 0
     if search:
         found, left_out, cost_bytes = searching.search_version(version, search)
+        if found is None and not left_out and item.number_of(TRIAL):
+            left_out = "trial"
         if found is None and not left_out:
             return None, cost_bytes
     line = pb.ConfigItem(

@@ -19,6 +19,7 @@ from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.layouts import with_app
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
@@ -109,7 +110,7 @@ class Batches:
         batch = await self._source(call, form)
         changes = await self._changes(call, batch)
         if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
-            raise InvalidArgumentError(call.renderer.say("review_again"), field="file")
+            raise InvalidArgumentError(call.renderer.say("batch_changed"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
         stored = ItemsFor.request(self._site, call.scope)
         proposed = 0
@@ -161,6 +162,7 @@ class Batches:
                 present[key[:2]] = await readable_items(stored, key.namespace, key.group)
             existing = present[key[:2]].get(each.name)
             item = each if existing is None else _completed(each, existing)
+            item = item._replace(labels=with_app(item.labels, item.app))
             if batch.deletes or existing is None or not _equals(item, existing):
                 found[key] = _shown(call, key, item, existing)
         return list(found.values())

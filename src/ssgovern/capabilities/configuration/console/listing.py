@@ -7,7 +7,7 @@ from urllib.parse import unquote
 
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.namespaces import ALL
+from ssgovern.api.http.console.namespaces import ALL, has_right_in
 from ssgovern.api.http.console.rendering import View, add_list, dom_id
 from ssgovern.api.http.console.site import Site
 from ssgovern.api.http.request import cookie_in
@@ -20,7 +20,7 @@ from ssgovern.capabilities.configuration.console.searches import (
     list_by_prefix,
     survey_of,
 )
-from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
@@ -76,7 +76,12 @@ def owner_of(call: ConsoleCall) -> ServiceKey | None:
 
 def of_items(call: ConsoleCall) -> dict[str, object]:
     """Return the extra template values of the list page."""
-    return {"filters": listing_of(call), "may_publish": is_granted(call, PUBLISH)}
+    filters = listing_of(call)
+    may_read, may_publish = (
+        is_granted(call, each) and (not filters.ns or has_right_in(call.who, filters.ns, each))
+        for each in (READ, PUBLISH)
+    )
+    return {"filters": filters, "may_export": may_read, "may_publish": may_publish}
 
 
 async def items(site: Site, call: ConsoleCall) -> View:

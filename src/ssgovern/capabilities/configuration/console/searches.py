@@ -14,7 +14,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.site import Site
-from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import SsGovernError
@@ -89,13 +89,15 @@ async def items_by_namespace(site: Site, call: ConsoleCall) -> dict[str, int]:
 
 
 async def notices_on(site: Site, call: ConsoleCall, keys: Collection[ServiceKey]) -> list[str]:
-    """Return warnings about the destinations of items: a new namespace, or Nacos's group."""
+    """Return warnings about the destinations of items: a new namespace, or Nacos's names."""
     known, say = await site.namespaces.listed(call), call.renderer.say
     notices = [
         say("config_new_namespace", ns=namespace)
         + "".join(say("config_meant", ns=each) for each in get_close_matches(namespace, known, 1))
         for namespace in sorted({key.namespace for key in keys}.difference(known))
     ]
+    if any(key.namespace == PUBLIC for key in keys):
+        notices.append(say("config_nacos_public"))
     if any(key.group == NACOS_GROUP for key in keys):
         notices.append(say("config_nacos_group"))
     return notices

@@ -55,6 +55,10 @@ TEXTS: dict[str, tuple[str, str]] = {
         "Nothing found so far. Next searches the remaining items.",
         "目前没有找到。点击下一页继续搜索其余配置项。",
     ),
+    "config_no_more": (
+        "No further items. Earlier pages may have some.",
+        "后面没有更多配置项。前面的页中可能还有。",
+    ),
     "config_no_match": ("No item here matches", "此处没有匹配的配置项"),
     "config_matches_elsewhere": (
         "Found in other namespaces or groups: {n}",
@@ -76,6 +80,16 @@ TEXTS: dict[str, tuple[str, str]] = {
         "命名空间 {ns} 尚不存在：发布后将创建它。",
     ),
     "config_meant": (" Did you mean {ns}?", "你是指 {ns} 吗？"),
+    "config_nacos_public": (
+        (
+            "Nacos clients that ask for public read the namespace default, unless the setting"
+            " nacos.namespace names another. For them, choose default."
+        ),
+        (
+            "请求 public 的 Nacos 客户端读取的是命名空间 default（除非 nacos.namespace 另有指定）。"
+            "要供它们使用，请选择 default。"
+        ),
+    ),
     "config_nacos_group": (
         "Nacos clients that ask for DEFAULT_GROUP read the group default, not this one.",
         "请求 DEFAULT_GROUP 的 Nacos 客户端读取的是分组 default，而不是此分组。",
@@ -165,6 +179,10 @@ TEXTS: dict[str, tuple[str, str]] = {
         "Stopped; items published so far: {n}. {reason}",
         "已中止；此前已发布的配置项：{n}。{reason}",
     ),
+    "batch_changed": (
+        "nothing was published: an item or this form changed after the preview. Check again",
+        "预览之后配置项或此表单又有更改，因此未发布任何内容：请重新检查",
+    ),
     "batch_twice": (
         "{name} would go into the group {group} twice: keep the groups, or leave one out",
         "两个配置项都将成为分组 {group} 中的 {name}：请保留各自的分组，或去掉其中一个",
@@ -172,8 +190,8 @@ TEXTS: dict[str, tuple[str, str]] = {
     "done_purge_config": ("Purge old versions of {name}", "清除 {name} 的旧版本"),
     "done_config_purge": ("Purge old versions of {service}", "清除 {service} 的旧版本"),
     "config_not_searched": (
-        "Not searched, because secret or not UTF-8 ({n}):",
-        "未搜索（密文或非 UTF-8，{n} 个）：",
+        "Not searched, because secret, not UTF-8 or a version on trial ({n}):",
+        "未搜索（密文、非 UTF-8 或灰度版本，{n} 个）：",
     ),
     "config_import": ("Import a zip", "导入 zip"),
     "config_imported": ("imported in the console", "在控制台导入"),
@@ -208,14 +226,25 @@ TEXTS: dict[str, tuple[str, str]] = {
     "zip_text": (
         (
             "A file exported by this console, Nacos or Apollo. Items not in the file are left "
-            "unchanged. For larger files, use ss-govern config import."
+            "unchanged. For larger files, use ss-govern config import --for-nacos."
         ),
         (
             "由本控制台、Nacos 或 Apollo 导出的文件。文件中没有的配置项保持不变。"
-            "更大的文件请用 ss-govern config import。"
+            "更大的文件请用 ss-govern config import --for-nacos。"
         ),
     ),
-    "zip_file": ("Zip file, up to {size}", "zip 文件，最大 {size}"),
+    "zip_file": (
+        "Zip file, up to {size} and {n} items",
+        "zip 文件，最大 {size}，最多 {n} 个配置项",
+    ),
+    "zip_too_many": (
+        "the console imports up to {n} items or {mib} MiB. For this file, run: {command}",
+        "控制台最多导入 {n} 个配置项或 {mib} MiB。请用命令导入此文件：{command}",
+    ),
+    "zip_invalid": (
+        "To import items with invalid syntax as text, use ss-govern config import with:",
+        "要把语法有误的配置项作为文本导入，请用 ss-govern config import 并加上：",
+    ),
     "zip_namespace": (
         "Namespace: default for Nacos's public, otherwise Nacos's namespace ID",
         "命名空间：Nacos 的 public 对应 default，其他填 Nacos 的命名空间 ID",

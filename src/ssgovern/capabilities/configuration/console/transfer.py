@@ -8,6 +8,7 @@ never exported or copied.
 from __future__ import annotations
 
 import io
+import shlex
 from base64 import b64decode
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -26,7 +27,6 @@ from ssgovern.capabilities.configuration.console.batches import (
     readable_items,
 )
 from ssgovern.capabilities.configuration.console.ticked import Versions, read_ticked
-from ssgovern.capabilities.configuration.content.layouts import PUBLIC
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import (
     ArchiveOptions,
@@ -76,6 +76,7 @@ class Transfers:
             "text": query.get("text", "")[: limits.CONFIG_SEARCH_CHARS_MAX],
             "namespaces": await self._site.namespaces.listed(call),
             "file_max": limits.CONFIG_CONSOLE_FILE_BYTES_MAX,
+            "items_max": limits.CONFIG_CONSOLE_ZIP_FILES_MAX,
         }
         return self._site.whole(call, f"config_{name}", "config", values)
 
@@ -163,8 +164,13 @@ class Transfers:
                 raise
             reason = say("zip_twice", names=error.fields["twice"])
             raise InvalidArgumentError(reason, field="file") from error
-        if namespace == PUBLIC:
-            remarks.append(TransferNote(PUBLIC, "nacos_namespace"))
+        except LimitExceededError as error:
+            if "items_max" not in error.fields:
+                raise
+            most, mib = error.fields["items_max"], limits.CONFIG_CONSOLE_ZIP_BYTES_MAX >> 20
+            command = _import_command(namespace or DEFAULT_NAMESPACE, group, options)
+            reason = say("zip_too_many", n=most, mib=mib, command=command)
+            raise LimitExceededError(reason, field="file") from error
         placed = _placed(items, namespace or DEFAULT_NAMESPACE, group)
         return Batch(placed, say("config_imported"), left_out, remarks)
 
@@ -266,6 +272,13 @@ def _place(query: Mapping[str, str]) -> tuple[str, str | None]:
     group = query.get("group") or DEFAULT_GROUP
     is_all = query.get("all_groups") or group == ALL
     return query.get("ns") or DEFAULT_NAMESPACE, None if is_all else group
+
+
+def _import_command(namespace: str, group: str, options: ArchiveOptions) -> str:
+    """Return the command that does what the import form asks for."""
+    words = ["ss-govern", "config", "import", "FILE", *["--for-nacos"] * options.for_nacos]
+    given = {"-n": namespace, "-g": group, "--env": options.environment, "--folder": options.folder}
+    return shlex.join(words + [word for pair in given.items() if pair[1] for word in pair])
 
 
 def _placed(

@@ -1,7 +1,9 @@
 // The list of items: the picked group, and the ticked items. Ticks last across searches and pages of one tab.
 (() => {
   "use strict";
-  const TICKED = "ssgovern-ticked", LIST = "ssgovern-item-list";
+  // The next user of this tab must not inherit the selection.
+  const user = document.querySelector(".foot .who")?.title ?? "";
+  const TICKED = `ssgovern-ticked ${user}`, LIST = `ssgovern-item-list ${user}`;
   const byId = (id) => document.getElementById(id);
   const ticked = new Set((sessionStorage.getItem(TICKED) ?? "").split(" ").filter(Boolean));
   const save = () => sessionStorage.setItem(TICKED, [...ticked].join(" "));
@@ -55,7 +57,10 @@
   }
   document.addEventListener("htmx:afterSwap", () => {
     const button = byId("publish");
-    if (button && !form.elements.ns) button.dataset.then = list;
+    // The first page, because the action may leave nothing on a later one.
+    const first = new URL(list, location.href);
+    for (const name of ["after_ns", "after_group", "after"]) first.searchParams.delete(name);
+    if (button && !form.elements.ns) button.dataset.then = first.pathname + first.search;
   });
   document.addEventListener("ssgovern:done", () => { ticked.clear(); save(); });
   // A link cannot name hundreds of items, and a plain form cannot send the console's headers.
