@@ -209,3 +209,26 @@ def test_a_nacos_export_is_moved_in_and_read_on_nacoss_port(
     for (group, name), content in items.items():
         url = f"http://127.0.0.1:{stocked.nacos_port}/nacos/v1/cs/configs"
         assert httpx.get(url, params={"dataId": name, "group": group}, timeout=60).text == content
+
+
+@pytest.mark.parametrize("visitor", ["en"], indirect=True)
+def test_a_weight_is_shown_as_nacos_sees_it(stocked: Stocked, visitor: Visitor, shot: Shot) -> None:
+    """It follows the field while one types, before anything is set."""
+    page, url = visitor.page, f"http://127.0.0.1:{stocked.nacos_port}/nacos/v1/ns/instance"
+    instance = {"serviceName": "orders", "ip": "127.0.0.1", "port": "1", "ephemeral": "false"}
+    httpx.post(url, params=instance, timeout=60).raise_for_status()
+    page.goto("/services/default/default/orders")
+    expect(page.locator("[data-nacos-weight]")).to_have_text("1")
+    page.locator(".weight input").fill("2")
+    expect(page.locator("[data-nacos-weight]")).to_have_text("0.02")
+    shot(page, "nacos-weight")
+
+
+@pytest.mark.parametrize("visitor", ["en"], indirect=True)
+def test_an_action_on_a_later_page_returns_to_the_first(visitor: Visitor) -> None:
+    """The later page may be empty by then."""
+    page = visitor.page
+    page.goto("/config?ns=dev&group=pay&after_ns=dev&after_group=pay&after=search")
+    page.locator("[data-tick]").first.check()
+    visitor.click("Delete…", "删除…")
+    expect(page.locator("#publish")).to_have_attribute("data-then", "/config?ns=dev&group=pay")

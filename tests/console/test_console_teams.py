@@ -100,9 +100,13 @@ def test_a_colleague_works_in_one_namespace(
         page.fill("#sheet [name=password]", READER)
         page.check("[name=preset][value=operator]")
         page.get_by_label(say("preset_namespaces")).fill(namespace)
+        page.get_by_label(say("preset_new")).check()
         shot(page, f"team-{language}-form")
         page.click("#sheet menu .primary")
         expect(page.locator("#users")).to_contain_text(f"{namespace}-operator")
+
+        page.goto("/config?ns=others")
+        page.locator("[data-tick]").first.check()
 
         enter(page, user, READER)
         expect(page.locator("#guide")).to_contain_text(f"-s {address} -n {namespace}")
@@ -116,6 +120,7 @@ def test_a_colleague_works_in_one_namespace(
             assert "others" not in page.locator("#namespace").inner_text(), link
 
         page.goto("/config?ns=*")
+        expect(page.locator("#ticked")).to_be_hidden()
         page.fill("#q", f"{namespace}-42")
         expect(page.locator("#config tr")).to_have_count(1)
         page.get_by_role("link", name=f"{namespace}-42.txt").first.click()

@@ -9,7 +9,14 @@ from typing import Any
 import pytest
 
 from ssgovern import limits
-from ssgovern.api.http.console.access_forms import AccessForm, FormResult, change, noted, sheet_of
+from ssgovern.api.http.console.access_forms import (
+    AccessForm,
+    FormResult,
+    change,
+    check_namespaces,
+    noted,
+    sheet_of,
+)
 from ssgovern.api.http.console.presets import PRESETS, role_of
 from ssgovern.api.http.console.rendering import renderers
 from ssgovern.api.http.console.texts import LANGUAGES, Language
@@ -182,3 +189,16 @@ def test_a_preset_does_not_use_a_role_that_was_changed() -> None:
     with pytest.raises(InvalidArgumentError, match="other rights"):
         asyncio.run(change(wanted, asked, renderers()["en"], 0, bytes, state))
     assert asked.asked == []
+
+
+def test_a_mistyped_namespace_of_a_preset_is_questioned() -> None:
+    """Only a name that resembles a known one needs the tick."""
+
+    def check(names: str, **more: list[str]) -> None:
+        form = {"preset": ["viewer"], "namespaces": [names], **more}
+        check_namespaces(AccessForm("users", "", "add", form, "ann"), ["test"], renderers()["en"])
+
+    check("test, shop, test*")
+    check("tset", new_namespace=["yes"])
+    with pytest.raises(InvalidArgumentError, match="Did you mean test"):
+        check("tset")

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import re
 from base64 import urlsafe_b64encode
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from difflib import get_close_matches
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -180,6 +181,15 @@ def _roles(wanted: AccessForm) -> list[str]:
 def _preset_roles(wanted: AccessForm) -> list[Role]:
     preset, names = wanted.value("preset"), re.split(r"[,，、\s]+", wanted.value("namespaces"))
     return [role_of(preset, each) for each in dict.fromkeys(names) if each and preset in PRESETS]
+
+
+def check_namespaces(wanted: AccessForm, known: Collection[str], renderer: Renderer) -> None:
+    """Reject a preset's unknown namespace that resembles a known one, unless it is confirmed."""
+    for role in () if wanted.value("new_namespace") else _preset_roles(wanted):
+        name = role.grants[0].namespace
+        if name not in known and "*" not in name and (meant := get_close_matches(name, known, 1)):
+            sentence = renderer.say("preset_meant", name=name, meant=meant[0])
+            raise InvalidArgumentError(sentence, field="namespace")
 
 
 async def _make_roles(

@@ -614,6 +614,9 @@ class Console:
         name = names.get("name", "")
         wanted = access_forms.AccessForm(names["kind"], name, names["action"], form, user_of(call))
         call.scope[reading.WANTED] = access_forms.noted(wanted, self._access_state())
+        if wanted.value("preset"):
+            known = await self._site.namespaces.listed(call)
+            access_forms.check_namespaces(wanted, known, call.renderer)
         done = await access_forms.change(
             wanted,
             AccessAdministration(await self._backend.cluster_client.registry()),

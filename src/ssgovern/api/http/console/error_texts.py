@@ -81,6 +81,10 @@ OF_INPUT: Mapping[str, str] = {
     r"name either the new version or an item": "新版本和配置项须填写且只能填写一个",
     r"the shares must rise, .*": "比例须逐步增大，100% 须在最后",
     r"\w+ (.*): spaces, '\*' and '\?' are not allowed": "{0}：名称中不能有空格、* 和 ?",
+    r"this node has no key for secrets: .*": (
+        "此节点没有用于密文的密钥：请用 ss-govern config new-key FILE 生成，"
+        "并在每个节点上将 config.keys_file 设为该文件"
+    ),
     r"([\w.\[\]-]+): (.*)": "{0}：{1}",
 }
 """Translations of whole messages, or of their parts. Each group is translated in turn."""

@@ -199,6 +199,8 @@ def item_of(
     place = "c" if event.is_cluster else str(event.shard)
     service = key if with_service else None
     shows_reason = event.is_cluster and renderer.language == "en" and event.fact.kind != "other"
+    # `foreign` is the private record of another registry's port.
+    changes = (each for each in event.changes if each.name != "foreign")
     return TimelineItem(
         id=dom_id(
             "e",
@@ -219,7 +221,7 @@ def item_of(
         else renderer.say(_text_key(event), id=event.instance_id, address=event.address),
         # The translated text does not include the reason, so show the controller's English sentence
         # as well.
-        detail=event.reason if shows_reason else changes_of(renderer, event.changes),
+        detail=event.reason if shows_reason else changes_of(renderer, changes),
     )
 
 

@@ -290,6 +290,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "set_weight": ("Set", "设置"),
     "set_by_rollout": ("Set by the rollout", "由灰度发布设置"),
     "change_at_home": ("A copy: change it in site {site}", "副本：请在站点 {site} 更改"),
+    "weight_in_nacos": ("Weight in Nacos:", "Nacos 中的权重："),
     "weight_of": ("Weight of {id}", "{id} 的权重"),
     "metadata": ("Metadata", "元数据"),
     "since": ("Registered", "注册时间"),
@@ -619,6 +620,11 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
         "一个或多个（逗号分隔），* 表示全部",
     ),
     "name_namespaces": ("name 1 to {n} namespaces", "请填写 1 到 {n} 个命名空间"),
+    "preset_new": ("The namespace is new", "这是新的命名空间"),
+    "preset_meant": (
+        "{name} does not exist yet. Did you mean {meant}? If not, tick that the namespace is new",
+        "{name} 尚不存在。你是指 {meant} 吗？如果不是，请勾选“这是新的命名空间”",
+    ),
     "preset_differs": (
         "role {name} exists with other rights: choose Other and tick it, or remove it",
         "角色 {name} 已存在且权限不同：请选择“其他”并勾选它，或先删除它",

@@ -5,6 +5,10 @@
   document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
   // A focused field would hold back the live update that confirms its new value.
   document.addEventListener("submit", (e) => { if (e.target.matches(".weight")) e.target.querySelector("button").focus(); });
+  document.addEventListener("input", (e) => {
+    const inNacos = e.target.closest(".weight")?.parentElement.querySelector("[data-nacos-weight]");
+    if (inNacos) inNacos.textContent = Number((e.target.value / 100).toPrecision(10));
+  });
   const sheet = document.getElementById("sheet");
   const keep = document.getElementById("keep-it");
   let opener = "";
