@@ -28,6 +28,7 @@ COPY = {
 }
 IMPORT = {
     "layout": None,
+    "for_nacos": False,
     "environment": "",
     "tenant": "",
     "folder": "",
