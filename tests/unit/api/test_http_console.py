@@ -8,7 +8,7 @@ import string
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from unittest.mock import PropertyMock, patch
+from unittest.mock import Mock, PropertyMock, patch
 
 import httpx
 import pytest
@@ -22,12 +22,14 @@ from web import Site
 from ssgovern import limits
 from ssgovern.api.http.console import live, views
 from ssgovern.api.http.console.console import Console
+from ssgovern.api.http.console.event_views import item_of
 from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import difference
 from ssgovern.api.http.console.rendering import View, count, dom_id, renderers, size, span
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
 from ssgovern.api.http.port.app import HttpApp
+from ssgovern.client.operating.observed import EventKind, FieldChange
 from ssgovern.client.registry import Registry
 from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import ShuttingDownError, UnavailableError
@@ -521,3 +523,11 @@ def test_no_page_crashes_while_its_node_stops(tmp_path: Path) -> None:
                 assert [each for each in menu if (await http.get(each)).status_code == 500] == []
 
     for_real(body, tmp_path, http=HttpConfig(port=port))
+
+
+def test_events_omit_the_private_record_of_a_port() -> None:
+    """It changes whenever a Nacos client reconnects."""
+    changes = (FieldChange("foreign", "holder: 1", "holder: 2"), FieldChange("zone", "a", "b"))
+    event = Mock(kind=EventKind.UPDATED, key=None, is_cluster=False, instance_id="a")
+    event.changes = changes
+    assert item_of(renderers()["en"], event, {}).detail == "zone: a → b"
