@@ -79,7 +79,9 @@ class Soak:
         while (left_s := self.end_s - time.monotonic()) > 0:
             self.samples.append(self.work.stage.usage())
             if len(self.samples) % 12 == 1:
-                print(f"{left_s / 60:3.0f} min left: {dict(self.done)}", flush=True)
+                print(f"{left_s / 60:3.0f} min left: {dict(self.done)}")
+                memory = {name: e.memory_bytes // 10**6 for name, e in self.samples[-1].items()}
+                print("    MB:", {name: each for name, each in memory.items() if each}, flush=True)
             await asyncio.sleep(5)
 
     def still_growing(self) -> list[str]:
