@@ -266,6 +266,7 @@ def test_export(scene: SyncScene) -> None:
             scene.until_printed("Legacy_App is exported without")
             last.deregister()
             assert scene.services()["stock-db"]["spec"]["ports"][0]["port"] == 5432
+            assert scene.services()["stock-db"]["spec"]["ipFamilies"] == ["IPv6"]
 
             scene.here.run("kubectl label service legacy-app ss-govern/import=true")
             scene.here.settle(lambda: registry.get("orders"))
