@@ -21,7 +21,8 @@ final class DiskCache {
   private static final Log LOG = LogFactory.getLog(DiskCache.class);
 
   private final Path directory;
-  private volatile boolean isFailing;
+  private boolean isFailing;
+  private boolean isClosed;
 
   /** An empty root turns the cache off. Files are shared only by processes of the same scope. */
   DiskCache(String root, String scope) {
@@ -44,8 +45,13 @@ final class DiskCache {
     }
   }
 
-  void write(String name, Object value) {
-    if (directory == null) {
+  /** Waits for a write in progress, so that a stopping process leaves no draft behind. */
+  synchronized void close() {
+    isClosed = true;
+  }
+
+  synchronized void write(String name, Object value) {
+    if (directory == null || isClosed) {
       return;
     }
     try {

@@ -333,6 +333,7 @@ final class Follower implements AutoCloseable {
   /** Stops following, and reports that to the node, so that no drain waits for this process. */
   @Override
   public void close() {
+    cache.close();
     timer.shutdownNow();
     threads.shutdownNow();
     followed.values().forEach(each -> each.ready.complete(null));
