@@ -175,13 +175,13 @@ class Tally(Record):
         """All calls that the new version has had in this rollout."""
         return self.earlier_calls + self.new.calls
 
-    def is_calm(self, enough: int) -> bool:
+    def is_calm(self, enough: int, but_for: Collection[SignName] = ()) -> bool:
         """Whether there is little evidence against the new version, or none in `enough` calls.
 
         A score does not fall while neither version has a bad event.
         """
         return self.calm_calls >= enough or all(
-            signs.mean(self._scores(each)) < _CALM for each in signs.TESTS
+            signs.mean(self._scores(each)) < _CALM for each in signs.TESTS if each not in but_for
         )
 
     def looks_worse(self, given: Circumstances, enough: int) -> bool:

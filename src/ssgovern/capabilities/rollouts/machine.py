@@ -271,7 +271,9 @@ def _lacks(rollout: Rollout) -> Wait:
     is_suspect = tally.looks_worse(given, rollout.step_from_calls + plan.calls)
     # Afterwards the baseline has the new version's own calls, and would excuse them.
     is_suspect |= not may_widen and tally.may_be_slow(given, plan.calls)
-    return "doubt" if is_suspect or not tally.is_calm(plan.calls) else ""
+    # The score of a cold start falls only with calls, of which the next step brings more.
+    is_calm = tally.is_calm(plan.calls, ["slow"] if is_quiet else [])
+    return "doubt" if is_suspect or not is_calm else ""
 
 
 def _prepare(

@@ -202,6 +202,14 @@ def test_warming_up_does_not_excuse_a_slow_version_to_the_end(instances: int) ->
     assert all(each.percent < 100 for each in run.rollout.events)
 
 
+def test_a_cold_start_does_not_hold_a_quiet_step() -> None:
+    """A few slow calls once kept a sound version at 5 % until it had 300 more."""
+    run, old = Run(), Calls(100, 0, {20.0: 100})
+    run.wait(90, Calls(5, 0, {20.0: 5}), old)
+    run.wait(10, Calls(4, 0, {600.0: 4}), old)
+    assert run.wait(240, Calls(5, 0, {20.0: 5}), old)[1] == 25
+
+
 # --- signs ---------------------------------------------------------------------------------
 
 
