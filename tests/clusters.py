@@ -96,6 +96,18 @@ async def until_status(
         raise AssertionError(f"the cluster did not get there: {status}") from None
 
 
+async def until_open(port: int) -> None:
+    """Wait for another protocol's port, which opens after the node has joined its cluster."""
+    while True:
+        try:
+            _, writer = await asyncio.open_connection("127.0.0.1", port)
+        except ConnectionRefusedError:
+            await asyncio.sleep(0.05)
+        else:
+            writer.close()
+            return
+
+
 def is_whole(nodes: int) -> Callable[[ClusterStatus], bool]:
     """Return whether all nodes are up and every shard has a primary, all copies and no move."""
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import dns.asyncquery
 import dns.message
 import httpx
-from clusters import Cluster, is_whole, until_status
+from clusters import Cluster, is_whole, until_open, until_status
 from processes import NodeProcess, free_port
 
 APPS = [f"app{number}" for number in range(12)]
@@ -76,14 +76,3 @@ def test_clients_move_to_another_node_and_lose_nothing(tmp_path: Path) -> None:
         asyncio.run(asyncio.wait_for(program(), 120))
     finally:
         cluster.kill()
-
-
-async def until_open(port: int) -> None:
-    while True:
-        try:
-            _, writer = await asyncio.open_connection("127.0.0.1", port)
-        except ConnectionRefusedError:
-            await asyncio.sleep(0.05)
-        else:
-            writer.close()
-            return

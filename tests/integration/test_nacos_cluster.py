@@ -8,7 +8,7 @@ from pathlib import Path
 import grpc
 import httpx
 import pytest
-from clusters import Cluster, is_whole, until_status
+from clusters import Cluster, is_whole, until_open, until_status
 from nacos_clients import (
     PYTHON,
     NacosClient,
@@ -34,6 +34,9 @@ async def _sent_away(client: NacosClient) -> None:
 async def _survive(cluster: Cluster, ports: dict[int, int]) -> None:
     async with cluster.connect() as registry:
         await until_status(registry, is_whole(3))
+    for port in ports.values():
+        await until_open(port)
+        await until_open(port + 1000)
     services = [f"s{number}" for number in range(6)]
     item = {"dataId": "a", "group": "DEFAULT_GROUP"}
     url = f"http://127.0.0.1:{ports[3]}"
