@@ -157,15 +157,17 @@ class InstanceWriter:
         self._cache.note_write(key, instance.revision)
         return instance
 
-    async def deregister(self, caller: Caller, name: LeaseName) -> bool:
+    async def deregister(self, caller: Caller, name: LeaseName, *, as_owner: bool = False) -> bool:
         """Remove an instance; return whether it existed.
 
         If `name` has no holder and the caller has the right `write`, the caller acts as an
         operator: the instance and its operator overrides are removed, regardless of who owns the
-        instance. Other registries behave the same way.
+        instance. Other registries behave the same way. With `as_owner` the overrides stay, and
+        another owner's instance raises NotOwnerError.
         """
         self._check(caller, "register", name)
-        as_operator = not name.holder and self._access.allows(caller.principal, "write", name.key)
+        as_owner = as_owner or bool(name.holder)
+        as_operator = not as_owner and self._access.allows(caller.principal, "write", name.key)
         target = InstanceRef(name.key, name.id, None if as_operator else self._lease(name))
         try:
             response = await self._registrar.deregister(target)

@@ -23,7 +23,7 @@ from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey, our_group
 from ssgovern.client.operating.listing import list_services
-from ssgovern.errors import InvalidArgumentError, NotFoundError, UnsupportedTypeError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, UnsupportedTypeError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.instance import instance_id
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -220,11 +220,25 @@ class Naming:
         return await self._writer.renew(caller, name, revive_ms=min(beating.lifetime))
 
     async def deregister(self, caller: Caller, key: ServiceKey, fields: Fields) -> None:
-        """Remove the instance at an address, if there is one."""
+        """Remove the instance at an address, if there is one.
+
+        Updates outlive a Nacos client's instance, so that a disabled one does not return enabled.
+        It is therefore removed as its owner, because an operator's removal would end them.
+        """
         address = document.address_in(fields)
-        if not await self._writer.deregister(caller, LeaseName(key, instance_id(*address))):
-            for each in await self.instances_at(caller, "register", key, address):
-                await self._writer.deregister(caller, LeaseName(key, each.id))
+        name = LeaseName(key, instance_id(*address))
+        holders: dict[str, str] = {}
+        try:
+            if await self._writer.deregister(caller, name, as_owner=True):
+                return
+        except NotOwnerError:
+            # The node's copy may not have this instance yet.
+            holders[name.id] = ""
+        for each in await self.instances_at(caller, "register", key, address):
+            is_updated = each.out_of_service or each.HasField("own")
+            holders[each.id] = document.extras_of(each).holder if is_updated else ""
+        for id_and_holder in holders.items():
+            await self._writer.deregister(caller, LeaseName(key, *id_and_holder))
 
     # --- as an operator --------------------------------------------------------------------
 

@@ -118,6 +118,9 @@ def test_an_update_lies_over_the_registration(tmp_path: Path, ephemeral: str) ->
         assert await after("PUT", metadata="d=4") == (0, {"a": "3", "b": "3", "d": "4"})
         assert await after("PUT", metadata="{}") == (0, {"a": "3", "b": "3"})
         assert await after("POST", metadata="b=5") == (0, {"b": "5"})
+        assert (await http.delete(INSTANCE, params=at)).text == "ok"
+        assert await hosts(http, "s") == []
+        assert await after("POST", metadata="b=6") == (0, {"b": "6"})
 
     with_nacos(tmp_path, body, {"nacos.probe_persistent": "false"})
 

@@ -476,3 +476,23 @@ def test_a_listener_that_read_a_deletion_is_not_behind(tmp_path: Path) -> None:
             assert (row.version, row.behind_s) == (0, 0)
 
     with_nacos(tmp_path, body)
+
+
+def test_a_disabled_instance_returns_disabled(tmp_path: Path) -> None:
+    """A stop script disables and removes an instance, whose open connection then restores it."""
+
+    async def body(served: Served) -> None:
+        http, path = served.http["nacos"], "/nacos/v1/ns/instance"
+        at = {"serviceName": "s", "ip": "127.0.0.2", "port": "80"}
+        async with connected(served.ports["nacos"]) as client:
+            await client.register("s", 80)
+            await until_ports(http, "s", [80])
+            assert (await http.put(path, data=at | {"enabled": "false"})).text == "ok"
+            [before] = await served.registry.get("s")
+            assert (await http.delete(path, params=at)).text == "ok"
+            while not (after := await served.registry.get("s")):
+                await asyncio.sleep(0.02)
+            assert after[0].revision > before.revision
+            assert not after[0].enabled
+
+    with_nacos(tmp_path, body)

@@ -187,7 +187,7 @@ def test_a_team_reaches_only_its_own(tmp_path: Path) -> None:
 
 
 def test_listings_have_only_the_items_of_nacos_clients(tmp_path: Path) -> None:
-    """The port's own records and our group DEFAULT_GROUP are not searched, exported or counted."""
+    """Rules, the port's records and our group DEFAULT_GROUP are not found, exported or counted."""
 
     async def body(served: Served) -> None:
         http = served.http["nacos"]
@@ -195,8 +195,11 @@ def test_listings_have_only_the_items_of_nacos_clients(tmp_path: Path) -> None:
         await http.post(SERVICE, data={"serviceName": "s", "protectThreshold": "0.5"})
         await served.registry.configuration.publish("a", "read")
         await served.registry.configuration.publish("a", "unread", group="DEFAULT_GROUP")
-        found = (await http.get(f"{CONFIGS}?search=blur&dataId=&group=")).json()
-        assert [each["content"] for each in found["pageItems"]] == ["read"]
+        limit = "{kind: limit, service: s, rules: [{name: all, rate: 5/s}]}"
+        await served.registry.configuration.publish("@s/ssg-rules.limit.yaml", limit)
+        for pattern, contents in (("", ["read"]), ("@*rules*", [limit])):
+            found = (await http.get(f"{CONFIGS}?search=blur&dataId={pattern}&group=")).json()
+            assert [each["content"] for each in found["pageItems"]] == contents
         exported = (await http.get(f"{CONFIGS}?export=true")).content
         assert zipfile.ZipFile(io.BytesIO(exported)).namelist() == ["DEFAULT_GROUP/a"]
         assert [e["configCount"] for e in (await http.get(NAMESPACES)).json()["data"]] == [1, 0]

@@ -24,7 +24,6 @@ from ssgovern.capabilities.nacos.names import (
     our_group,
     their_group,
 )
-from ssgovern.capabilities.nacos.service_settings import service_of
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
 
@@ -90,14 +89,16 @@ def _has_attributes(version: ConfigVersion, fields: Fields) -> bool:
     )
 
 
-def is_shown(call: NacosCall, key: ServiceKey) -> bool:
+def is_shown(call: NacosCall, key: ServiceKey, pattern: str = "*") -> bool:
     """Whether searches, exports and counts include an item.
 
-    They omit the port's own records, which a cleanup script would delete. They also omit our group
+    They omit what a cleanup script must not delete: the records of namespaces, and a service's
+    own items, such as its rules, unless `pattern` asks for those. They also omit our group
     `DEFAULT_GROUP`, because a client that asks for this name reads another group.
     """
     is_namespace = (key.namespace, key.group) == (call.parts.names.public, NAMESPACES_GROUP)
-    return not is_namespace and service_of(key) is None and key.group != NACOS_GROUP
+    is_unasked = key.service.startswith("@") and not pattern.startswith("@")
+    return not is_namespace and not is_unasked and key.group != NACOS_GROUP
 
 
 async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
@@ -115,7 +116,7 @@ async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
         for each in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
             key = ServiceKey(namespace, group, each.name)
             is_wanted = matches(pattern, each.name) and _has_attributes(each.version, fields)
-            if is_wanted and is_shown(call, key):
+            if is_wanted and is_shown(call, key, pattern):
                 item = SpelledKey(key, call.written_namespace, their_group(group))
                 found.append((item, each.version))
     return found
