@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import errno
 import fcntl
+import logging
 import os
 import random
 import re
@@ -27,6 +28,8 @@ from ssgovern.errors import StorageFailedError
 from ssgovern.runtime import Disk, Rng, SyncError
 from ssgovern.runtime.threads import NativeThread
 from ssgovern.runtime.worker import WorkerProcess
+
+_logger = logging.getLogger("ssgovern.storage")
 
 _OPEN_FILES_MAX: Final = 16
 _IOV_MAX: Final = 1024
@@ -290,7 +293,12 @@ class _OpenFile:
 
     def close(self) -> None:
         if self.reserved:
-            os.ftruncate(self._descriptor, self._end)
+            try:
+                os.ftruncate(self._descriptor, self._end)
+            except OSError as error:
+                # Recovery accepts preallocated space, as after a crash. Raising here would hide
+                # the disk's first failure, which is usually why the file is being closed.
+                _logger.warning("cannot release a file's preallocated space: %s", error)
         os.close(self._descriptor)
 
 

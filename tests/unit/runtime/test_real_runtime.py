@@ -180,6 +180,27 @@ def test_a_file_system_that_reserves_nothing_is_no_failed_disk(tmp_path: Path) -
     assert asyncio.run(body()) == b"before,after"
 
 
+@pytest.mark.skipif(not hasattr(os, "posix_fallocate"), reason="nothing is preallocated here")
+def test_a_failed_disk_still_closes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Preallocated space that cannot be released is a warning, and the directory is unlocked."""
+
+    def fail(_descriptor: int, _size: int) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    async def body() -> None:
+        disk = RealDisk(str(tmp_path))
+        await disk.append("file", [b"kept"], sync=True)
+        await disk.reserve("file", 1 << 16)
+        monkeypatch.setattr(os, "ftruncate", fail)
+        await disk.close()
+        await RealDisk(str(tmp_path)).close()
+
+    asyncio.run(body())
+    assert "cannot release" in caplog.text
+
+
 def test_a_file_system_may_lack_the_stronger_syncs() -> None:
     """Unsupported directory and full syncs are tolerated, but other errors are raised."""
     reads, writes = os.pipe()
