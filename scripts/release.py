@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import json
 import os
 import platform
 import re
+import runpy
 import shlex
 import shutil
 import subprocess
@@ -27,6 +29,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 ARCHITECTURES = ("x86_64", "aarch64")
 STARTER = "ss-govern-spring-boot-starter"
+EDITOR = runpy.run_path(str(ROOT / "scripts/fetch_editor.py"))["PACKAGE"]
 GLIBC_MINOR = 17
 """The wheels run with glibc 2.17 and later."""
 
@@ -130,6 +133,29 @@ def list_contents(wheel: Path, environment: Path, target: Path) -> None:
         *(sys.executable, "-m", "cyclonedx_py", "environment", "--output-reproducible"),
         *("--pyproject", described, "--output-file", target, python),
     )
+    with zipfile.ZipFile(wheel) as contents:
+        if any(name.endswith("/static/ace.js") for name in contents.namelist()):
+            add_editor(target)
+
+
+def add_editor(target: Path) -> None:
+    """Add the console's editor to the SBOM, because it is not among the Python packages."""
+    name, pinned = EDITOR.split("@")
+    bill = json.loads(target.read_text())
+    bill["components"].append(
+        {
+            "bom-ref": EDITOR,
+            "licenses": [{"license": {"id": "BSD-3-Clause"}}],
+            "name": name,
+            "purl": f"pkg:npm/{EDITOR}",
+            "type": "library",
+            "version": pinned,
+        }
+    )
+    root = bill["metadata"]["component"]["bom-ref"]
+    (ours,) = (each for each in bill["dependencies"] if each["ref"] == root)
+    ours.setdefault("dependsOn", []).append(EDITOR)
+    target.write_text(json.dumps(bill, indent=2))
 
 
 def main() -> None:

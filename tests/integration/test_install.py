@@ -131,6 +131,7 @@ def test_a_release_has_all_its_files(released: Released) -> None:
     assert contents["metadata"]["component"]["version"] == ssgovern.__version__
     names = {each["name"] for each in contents["components"]}
     assert {"protobuf", "uvicorn", "cryptography"} <= names
+    assert "ace-builds" in names or not shutil.which("npm")
     assert not {"pytest", "mypy", "pip"} & names
     assert "- " in (released.dist / f"{NAME}.changes.md").read_text()
 
