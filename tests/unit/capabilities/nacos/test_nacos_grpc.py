@@ -26,9 +26,11 @@ from nodes import serving
 from ssgovern import limits
 from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.grpc import holdings, server
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.node.config.load import load_config
 from ssgovern.runtime.real import RealRuntime
 
@@ -455,6 +457,31 @@ def test_listeners_are_followers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
             await asyncio.sleep(0.02)
         monkeypatch.setattr(nacos_limits, "NACOS_PAUSING_MAX", 0)
         assert await followers() == {}
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_publish_waits_for_a_listener(tmp_path: Path) -> None:
+    """`--wait` counts the client instead of its node, and ends only when the client has read."""
+
+    async def body(served: Served) -> None:
+        await served.registry.configuration.publish("a", "one")
+        async with connected(served.ports["nacos"], labels={"AppName": "shop"}) as client:
+            listened = listening_to(a=md5("one"))
+            await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
+            await served.registry.configuration.publish("a", "two")
+            is_named = asyncio.Event()
+
+            def on_progress(delivery: Delivery) -> None:
+                if [each.client_name for each in delivery.lacking] == ["shop (Nacos)"]:
+                    is_named.set()
+
+            waiting = wait_for_programs(served.registry, "a", "default", 60, on_progress)
+            async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+                delivered = tasks.create_task(waiting)
+                await is_named.wait()
+                await client.ok("ConfigQueryRequest", dataId="a")
+            assert (delivered.result().complete, delivered.result().subscribers) == (True, 1)
 
     with_nacos(tmp_path, body)
 

@@ -21,6 +21,7 @@ from ssgovern.capabilities.configuration.commands.text import (
     hiding_secrets,
     read_text,
 )
+from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.drafts import about_item
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -168,7 +169,7 @@ async def apply(
         for name in published:
             if (group, name) in sync.proposed:
                 continue
-            delivery = await configuration.wait_applied(name, group=group, timeout=wait_s)
+            delivery = await wait_for_programs(registry, name, group, wait_s)
             if not delivery.complete:
                 click.echo(f"{visible(name)}: {missing(delivery)}", err=True)
                 code = EXIT_FAILED

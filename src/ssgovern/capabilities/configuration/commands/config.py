@@ -35,6 +35,7 @@ from ssgovern.capabilities.configuration.commands.text import (
     show_side_by_side,
 )
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
+from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.configuration.sdk.drafts import about_item
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.cli.connection import ConnectionReport, connected
@@ -255,18 +256,18 @@ async def publish(
 
 
 async def _wait(target: Target, registry: Registry, name: str, wait_s: float) -> int:
-    delivery = await registry.configuration.wait_applied(
-        name,
-        group=target.group_name,
-        timeout=wait_s,
-        on_progress=None if target.json else print_unconfirmed,
-    )
+    on_progress = None if target.json else print_unconfirmed
+    delivery = await wait_for_programs(registry, name, target.group_name, wait_s, on_progress)
     if not delivery.complete:
         click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
         return EXIT_FAILED
     if not delivery.subscribers:
         place = f"{name} in {target.namespace}/{target.group_name}"
-        click.echo(f"warning: no running program follows {place}: check these names", err=True)
+        click.echo(
+            f"warning: no running program follows {place}: check these names."
+            " Consul and ZooKeeper clients are not counted",
+            err=True,
+        )
     if not target.json:
         count = delivery.subscribers
         click.echo(f"{counted(count, 'program')} {'has' if count == 1 else 'have'} it")
