@@ -118,8 +118,11 @@ def test_files_created_by_root_get_the_directorys_owner(tmp_path: Path) -> None:
 
     asyncio.run(body())
     made = [*tmp_path.rglob("*")]
-    assert len(made) == 4
-    assert {(path.stat().st_uid, path.stat().st_gid) for path in made} == {(1234, 2345)}
+    owners = [(path.stat().st_uid, path.stat().st_gid) for path in made]
+    # `make compat` runs in a user namespace, where pytest could not clean up another user's files.
+    for path in (tmp_path, *made):
+        os.chown(path, 0, 0)
+    assert owners == [(1234, 2345)] * 4
 
 
 def test_a_read_error_names_the_file(tmp_path: Path) -> None:
