@@ -7,6 +7,7 @@ import json
 import re
 import subprocess
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from processes import NodeProcess
 from test_access_of_a_cluster import init
 
 import ssgovern
+import ssgovern.blocking
 from ssgovern.client.operating.access import AccessAdministration
 
 Command = Callable[..., subprocess.CompletedProcess[str]]
@@ -114,3 +116,35 @@ def test_apply_proposes_changes_for_approval(tmp_path: Path) -> None:
         assert command(approver, "get", "orders.yaml") == "pool: 3\n"
     finally:
         node.kill()
+
+
+@dataclass
+class Shop:
+    discount: int = 0
+
+
+@pytest.mark.parametrize("follow", ["config", "config_layers", "config_prefix"])
+def test_a_publisher_learns_of_a_misspelt_key(
+    command: Command, tmp_path: Path, follow: str
+) -> None:
+    """A key that resembles a field is named until it is corrected; a secret's keys never are."""
+
+    def published(text: str, *options: str) -> subprocess.CompletedProcess[str]:
+        (tmp_path / "shop.yaml").write_text(text)
+        done = command("publish", "shop.yaml", "--wait", "50", *options)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    first = published("discount: 10")
+    assert "no running program follows" in first.stderr
+    server = first.args[first.args.index("--server") + 1]
+    with ssgovern.blocking.connect(server, client_name="till", cache_dir=None) as registry:
+        names = ["shop.yaml"] if follow == "config_layers" else "shop.yaml"
+        getattr(registry, follow)(names, Shop)
+        warning = "warning: shop.yaml: ignores discont (did you mean discount?): till at"
+        slipped = published("discont: 20")
+        assert "1 program has it" in slipped.stdout
+        assert warning in slipped.stderr
+        assert warning in command("followers", "shop.yaml").stderr
+        assert "warning" not in published("{discount: 20, for-others: 1}").stderr
+        assert "warning" not in published("discont: 30", "--secret").stderr

@@ -33,6 +33,8 @@ class Usage(NamedTuple):
     """
     rejected_revision: int = 0
     """The revision at which the rejected version was published."""
+    warning: str = ""
+    """A likely mistake in the version that the program uses, such as a misspelt key."""
 
 
 UNVERSIONED = Usage()

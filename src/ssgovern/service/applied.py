@@ -202,7 +202,8 @@ class AppliedPositions:
             applied[key] = position
             if each.version or each.rejection:
                 rejection = each.rejection[: limits.REJECTION_CHARS_MAX]
-                usage = Usage(each.version, rejection, each.rejected_revision)
+                warning = each.warning[: limits.REJECTION_CHARS_MAX]
+                usage = Usage(each.version, rejection, each.rejected_revision, warning)
                 self._usages.setdefault(subscriber, {})[key] = usage
             elif subscriber in self._usages:
                 self._usages[subscriber].pop(key, None)
@@ -526,7 +527,7 @@ class AppliedPositions:
         if applied is not None:
             position = applied.get(key, ORIGIN)
             row.epoch, row.revision = position
-            row.version, row.rejection, _ = self._usage(subscriber, key)
+            row.version, row.rejection, _, row.warning = self._usage(subscriber, key)
             since_s = self._lacks_since(key, applied)
             if since_s is not None:
                 row.behind_ms = min(max(1, int((now_s - since_s) * 1000.0)), _UINT32_MAX)

@@ -57,4 +57,6 @@ PARTS: dict[str, Message] = {
     "applied-rejected": applied_pb2.AppliedService(
         service=KEY, version=3, rejection="no", rejected_revision=300
     ),
+    "applied-warning": applied_pb2.AppliedService(service=KEY, version=3, warning="odd"),
+    "subscriber-warning": applied_pb2.ServiceSubscriber(version=3, warning="odd"),
 }

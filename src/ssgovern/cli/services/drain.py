@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import islice
+
 import click
 
 from ssgovern.cli.connection import connected
@@ -70,8 +73,20 @@ def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscri
         )
     else:
         click.echo(f"{name} has no subscribers.", err=True)
+    print_warnings(name, found.subscribers)
     _print_unanswered(found.unanswered)
     return EXIT_OK
+
+
+def print_warnings(name: str, subscribers: Iterable[Subscriber]) -> None:
+    """Print the likely mistakes that programs have found in the version that they use."""
+    by_warning: dict[str, list[Subscriber]] = {}
+    for each in subscribers:
+        if each.warning:
+            by_warning.setdefault(each.warning, []).append(each)
+    for warning, rows in islice(by_warning.items(), _NAMED_MAX):
+        who = _names(tuple(rows), len(rows))
+        click.echo(f"warning: {visible(name)}: {visible(warning)}: {who}", err=True)
 
 
 def _row(each: Subscriber) -> tuple[str | Cell, ...]:
@@ -104,6 +119,7 @@ def _document(each: Subscriber) -> dict[str, object]:
         "connected": each.connected,
         "version": each.version or None,
         "rejection": each.rejection or None,
+        "warning": each.warning or None,
     }
 
 

@@ -63,8 +63,9 @@ class Applied:
         chars = 0
         for view in list(islice(self._pending, limits.APPLIED_PER_MESSAGE_MAX)):
             usage = view.usage()
-            rejection = "" if usage is None else usage.rejection[: limits.REJECTION_CHARS_MAX]
-            chars += sum(map(len, view.key)) + len(rejection)
+            rejection = "" if usage is None else _reportable(usage.rejection)
+            warning = "" if usage is None else _reportable(usage.warning)
+            chars += sum(map(len, view.key)) + len(rejection) + len(warning)
             if chars > limits.NAMED_CHARS_MAX:
                 break
             applied_s = self._pending.pop(view)
@@ -79,8 +80,8 @@ class Applied:
                 age_ms=min(int((now_s - applied_s) * 1000.0), _AGE_MS_MAX),
                 version=usage.version,
                 rejected_revision=usage.rejected_revision,
-                # The rejection text may contain a lone surrogate, which protobuf cannot encode.
-                rejection=rejection.encode(errors="replace").decode(),
+                rejection=rejection,
+                warning=warning,
             )
         if not report.services:
             return b""
@@ -92,3 +93,8 @@ class Applied:
         while self._pending:
             frames.append(self.next_frame(now_s))
         return b"".join(frames)
+
+
+def _reportable(text: str) -> str:
+    # The text may contain a lone surrogate, which protobuf cannot encode.
+    return text[: limits.REJECTION_CHARS_MAX].encode(errors="replace").decode()

@@ -121,7 +121,7 @@ class TopicView(ABC, Generic[D]):
             usage = user(self.key.service)
             if usage is None:
                 return None
-            if not worst.rejection:
+            if not worst.rejection and (usage.rejection or not worst.warning):
                 worst = usage
         return worst
 

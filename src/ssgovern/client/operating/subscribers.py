@@ -35,6 +35,8 @@ class Subscriber:
     """Why the program rejected the newest version of a configuration item; empty if it did not."""
     features: tuple[str, ...] = ()
     """The features of rules that the client honours; empty if it follows no rules."""
+    warning: str = ""
+    """A likely mistake in the version that the program uses, such as a misspelt key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,7 @@ def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Su
         version=row.version,
         rejection=row.rejection,
         features=tuple(row.features.split()),
+        warning=row.warning,
     )
 
 

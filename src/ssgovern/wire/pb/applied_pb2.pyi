@@ -14,7 +14,7 @@ class Applied(_message.Message):
     def __init__(self, services: _Optional[_Iterable[_Union[AppliedService, _Mapping]]] = ...) -> None: ...
 
 class AppliedService(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "age_ms", "version", "rejection", "rejected_revision")
+    __slots__ = ("service", "epoch", "revision", "age_ms", "version", "rejection", "rejected_revision", "warning")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -22,6 +22,7 @@ class AppliedService(_message.Message):
     VERSION_FIELD_NUMBER: _ClassVar[int]
     REJECTION_FIELD_NUMBER: _ClassVar[int]
     REJECTED_REVISION_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
@@ -29,7 +30,8 @@ class AppliedService(_message.Message):
     version: int
     rejection: str
     rejected_revision: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., rejected_revision: _Optional[int] = ...) -> None: ...
+    warning: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., rejected_revision: _Optional[int] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class SubscribersRequest(_message.Message):
     __slots__ = ("service", "page_size", "after")
@@ -54,7 +56,7 @@ class SubscribersResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., subscribers: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., next_after: _Optional[bytes] = ...) -> None: ...
 
 class ServiceSubscriber(_message.Message):
-    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features")
+    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features", "warning")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +68,7 @@ class ServiceSubscriber(_message.Message):
     VERSION_FIELD_NUMBER: _ClassVar[int]
     REJECTION_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     client_name: str
     address: str
@@ -77,7 +80,8 @@ class ServiceSubscriber(_message.Message):
     version: int
     rejection: str
     features: str
-    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ...) -> None: ...
+    warning: str
+    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
     __slots__ = ("service", "epoch", "revision", "timeout_ms")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+from ssgovern.cli.services.drain import print_warnings
 from ssgovern.client.operating.delivery import ANSWER_S, OnDelivery
 from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.client.registry import Registry
@@ -20,7 +21,10 @@ _PROGRESS_S = 1.0
 async def wait_for_programs(
     registry: Registry, name: str, group: str, wait_s: float, on_progress: OnDelivery | None = None
 ) -> Delivery:
-    """Return how far an item has arrived after at most `wait_s`, counting only programs."""
+    """Return how far an item has arrived after at most `wait_s`, counting only programs.
+
+    Print the programs' warnings about it.
+    """
     loop, items = asyncio.get_running_loop(), registry.configuration
     deadline_s = loop.time() + wait_s
     delivery = await items.wait_applied(name, group=group, timeout=wait_s, on_progress=on_progress)
@@ -41,6 +45,7 @@ async def wait_for_programs(
             unanswered=found.unanswered,
         )
         if delivery.complete or loop.time() + _PAUSE_S >= deadline_s:
+            print_warnings(name, programs)
             return delivery
         if on_progress is not None and loop.time() >= progress_s:
             progress_s = loop.time() + _PROGRESS_S

@@ -126,6 +126,7 @@ class ConfigFollower(Body):
     address: str
     version: int | None = Field(description="the version in use; null: none, or not reported")
     rejection: str | None = Field(description="why it rejected the newest version, if it did")
+    warning: str | None = Field(description="a likely mistake, such as a misspelt key, if any")
     behind_ms: int = Field(description="for how long it has lacked a change; 0: it has all")
 
 

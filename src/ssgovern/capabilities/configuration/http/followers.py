@@ -50,6 +50,7 @@ async def followers_of(
                 address=each.address,
                 version=each.version or None,
                 rejection=each.rejection or None,
+                warning=each.warning or None,
                 behind_ms=round(each.behind_s * 1000.0),
             )
             for each in ordered[:listed_max]

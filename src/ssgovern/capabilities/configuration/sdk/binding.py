@@ -38,6 +38,8 @@ class Binder:
     def __init__(self, *, secret: bool) -> None:
         self.unknown: list[str] = []
         """The path of each undeclared key, with the field that was probably meant."""
+        self.misspelt: list[str] = []
+        """Those of `unknown` that resemble a field."""
         self._secret = secret
 
     def shown(self, key: object) -> str:
@@ -122,6 +124,8 @@ class Binder:
             near = difflib.get_close_matches(_STEP.split(key)[0][:80], kind.fields, 1, 0.7)
         hint = f" (did you mean {near[0]}?)" if near else ""
         self.unknown.append(child_path(path, self.shown(key)) + hint)
+        if near:
+            self.misspelt.append(self.unknown[-1])
 
 
 def _untagged(tree: Any) -> Any:

@@ -122,8 +122,9 @@ class Config(Generic[T]):
         self._changed.set()
         self._listeners.notify(old, value)
 
-    def _usage_of(self, _name: str) -> Usage:
-        return Usage(0 if self._version is None else self._version.version, self.fault)
+    def _usage_of(self, name: str) -> Usage:
+        version = 0 if self._version is None else self._version.version
+        return Usage(version, self.fault, warning=self._reader.warnings.get(name, ""))
 
     def _on_failed(self, reason: str) -> None:
         self.fault = reason

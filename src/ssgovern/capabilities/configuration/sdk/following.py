@@ -187,7 +187,7 @@ class ItemFollower:
         if usage is None:
             return None
         if received is None or received.version == usage.version:
-            return Usage(usage.version)
+            return Usage(usage.version, warning=usage.warning)
         if received.content is None and isinstance(self._targets[0], Pattern):
             # The prefix matches a secret item that this program may not read. Do not report that as
             # a rejected version.

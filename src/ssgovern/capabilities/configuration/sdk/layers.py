@@ -213,7 +213,9 @@ class ConfigLayers(Generic[T]):
         layer = layers[name]
         # Report only this layer's error. A merge error may quote another item, which the readers of
         # this item may not be allowed to see.
-        return Usage(self._in_use[layer.topic].version, layer.fault)
+        used = self._in_use[layer.topic]
+        warning = "" if used.parsed is None else used.parsed.warning
+        return Usage(used.version, layer.fault, warning=warning)
 
     def _on_versions(
         self, layers: Mapping[str, _Layer], versions: Mapping[str, ConfigVersion | None]

@@ -105,6 +105,7 @@ class ConfigPrefix(Generic[T]):
                 if name in values:
                     removed[name] = values.pop(name)
                     del kept[name]
+                    self._reader.warnings.pop(name, None)
             elif before is not None and before.says_the_same(version):
                 kept[name] = version
             else:
@@ -124,7 +125,8 @@ class ConfigPrefix(Generic[T]):
 
     def _usage_of(self, name: str) -> Usage:
         used = self.versions.get(name)
-        return Usage(0 if used is None else used.version, self.faults.get(name, ""))
+        fault, warning = self.faults.get(name, ""), self._reader.warnings.get(name, "")
+        return Usage(0 if used is None else used.version, fault, warning=warning)
 
     def _on_failed(self, reason: str) -> None:
         self.fault = reason

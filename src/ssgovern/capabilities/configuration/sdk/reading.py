@@ -36,7 +36,16 @@ class Parsed:
     name: str
     version: ConfigVersion
     documents: list[Any]
+    misspelt: dict[str, None] = field(default_factory=dict)
+    """The undeclared keys that resemble a field. Other keys may be meant for other programs."""
     _warned: set[str] = field(default_factory=set)
+
+    @property
+    def warning(self) -> str:
+        """What the program reports to the nodes; nothing for a secret, since more users see it."""
+        if not self.misspelt or self.version.secret:
+            return ""
+        return f"ignores {', '.join(self.misspelt)}"
 
     def warn(self, problem: str) -> None:
         """Log a problem once, however often the version is merged with other layers."""
@@ -64,12 +73,17 @@ class Reader(Generic[T]):
         self._kind = kind_of(self._hint)
         self._variables = variables
         self._profiles = profiles
+        self.warnings: dict[str, str] = {}
+        """For each item name, the warning about the last version that `read` accepted."""
 
     def read(self, name: str, version: ConfigVersion) -> T:
         """Return the value of one version."""
         if self._hint is bytes:
             return cast("T", version.content)
-        return self._guarded([self.parse(name, version)], is_layered=False)[0]
+        parsed = self.parse(name, version)
+        value, _ = self._guarded([parsed], is_layered=False)
+        self.warnings[name] = parsed.warning
+        return value
 
     def merge(self, layers: Sequence[Parsed]) -> tuple[T, list[Any]]:
         """Return the value of several mappings, and the tree that each of them contributes."""
@@ -182,6 +196,7 @@ class Reader(Generic[T]):
         bound = [binder.bound(each, self._kind) for each in documents]
         if binder.unknown:
             layer.warn(self._undeclared(binder.unknown))
+            layer.misspelt.update(dict.fromkeys(binder.misspelt))
         return merged(bound) if len(bound) > 1 else next(iter(bound), EMPTY)
 
     def _undeclared(self, keys: Sequence[str]) -> str:
