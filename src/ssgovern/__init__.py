@@ -47,7 +47,6 @@ if TYPE_CHECKING:
         put,
     )
     from ssgovern.capabilities.rules.hooks.declared.operation import InBody, InHeader, InQuery
-    from ssgovern.capabilities.rules.hooks.fallbacks import fallback
     from ssgovern.capabilities.rules.hooks.messages import message_context, message_headers
     from ssgovern.capabilities.rules.sdk.context import (
         carry,
@@ -58,6 +57,7 @@ if TYPE_CHECKING:
         lane,
         time_left,
     )
+    from ssgovern.capabilities.rules.sdk.fallbacks import fallback
     from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
     from ssgovern.capabilities.transactions.sdk.resources import Resource
     from ssgovern.capabilities.transactions.sdk.step import Step
@@ -282,7 +282,7 @@ _HOMES = {
     "current_trace_id": "ssgovern.capabilities.rules.sdk.context",
     "current_xid": "ssgovern.capabilities.rules.sdk.context",
     "delete": "ssgovern.capabilities.rules.hooks.declared.api",
-    "fallback": "ssgovern.capabilities.rules.hooks.fallbacks",
+    "fallback": "ssgovern.capabilities.rules.sdk.fallbacks",
     "flush_reports": "ssgovern.capabilities.telemetry.sdk.reporter",
     "get": "ssgovern.capabilities.rules.hooks.declared.api",
     "guard": "ssgovern.capabilities.rules.hooks.blocks",

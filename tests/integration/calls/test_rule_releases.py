@@ -44,3 +44,25 @@ def test_a_release_changes_all_documents_or_none(
     with pytest.raises(ssgovern.SsGovernError, match="r1"):
         apply()
     assert registry.configuration.items() == before
+
+
+def test_a_misspelt_fallback_is_named_before_an_outage(
+    rules_node: NodeProcess, registry: ssgovern.blocking.Registry, service: str, tmp_path: Path
+) -> None:
+    """`apply --wait` and `followers` name the caller that lacks it, until the rule is corrected."""
+    ssgovern.fallback("unknown-stock")(lambda _: None)
+    with ssgovern.guard(service, registry=registry):
+        pass
+
+    def said(*words: str) -> str:
+        done = CliRunner().invoke(rules, [*words, "-s", rules_node.address], catch_exceptions=False)
+        assert done.exit_code == 0, done.output
+        return done.output
+
+    file = tmp_path / "switch.yaml"
+    for name, is_lacked in (("unknown_stock", True), ("unknown-stock", False)):
+        file.write_text(
+            f"kind: switch\nservice: {service}\nrules: [{{name: rush, fallback: {name}}}]\n"
+        )
+        for output in (said("apply", str(file), "--wait"), said("followers", service)):
+            assert (f"lacks the fallback {name} (has " in output) == is_lacked, output

@@ -456,7 +456,7 @@ class RuleStore:
         needed, name = features_of(document), DocumentName.of(document)
         if not needed:
             return []
-        following = await self._following(name)
+        following = await self.following(name)
         found = [
             OutdatedClient(each, f"it does not know {', '.join(sorted(unknown))}")
             for each in following
@@ -481,15 +481,17 @@ class RuleStore:
     async def followers(self, service: str) -> list[RuleFollower]:
         """List a service's clients with the versions that they use, which may be a second old."""
         check_service(service)
-        following = await self._following(DocumentName(service, "route"))
+        following = await self.following(DocumentName(service, "route"))
         versions: dict[str, dict[str, int]] = {each.session_id: {} for each in following}
         problems: dict[str, str] = {}
         for name, _, _ in await self.listed(service, EVERY_SERVICE):
-            for each in await self._following(name):
+            for each in await self.following(name):
                 if each.session_id in versions:
                     versions[each.session_id][name.title] = each.version
                     if each.rejection:
                         problems[each.session_id] = f"{name.title}: {each.rejection}"
+                    elif each.warning:
+                        problems.setdefault(each.session_id, f"{name.title}: {each.warning}")
         return [
             *(
                 RuleFollower(each, versions[each.session_id], problems.get(each.session_id, ""))
@@ -501,7 +503,8 @@ class RuleStore:
             ),
         ]
 
-    async def _following(self, name: DocumentName) -> Sequence[Subscriber]:
+    async def following(self, name: DocumentName) -> Sequence[Subscriber]:
+        """List the clients that follow a document."""
         return (await self._items.followers(name.item, group=self.group_of(name))).subscribers
 
     async def _ungoverned(self, service: str, following: Sequence[Subscriber]) -> list[Subscriber]:

@@ -27,7 +27,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json, visible
-from ssgovern.cli.services.drain import missing
+from ssgovern.cli.services.drain import missing, print_warnings
 from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 
@@ -391,9 +391,11 @@ async def _finish(
             delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
             if not delivery.complete:
                 failures[name] = missing(delivery)
-            elif not target.json and name not in also:
-                clients = counted(delivery.subscribers, "client")
-                click.echo(f"{visible(name.title)}: applied by {clients}")
+            elif name not in also:
+                if not target.json:
+                    clients = counted(delivery.subscribers, "client")
+                    click.echo(f"{visible(name.title)}: applied by {clients}")
+                print_warnings(name.title, await store.following(name))
     if target.json:
         not_applied = {name.title: reason for name, reason in failures.items()}
         rows = list(map(_change_json, changes))

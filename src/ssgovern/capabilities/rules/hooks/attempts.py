@@ -24,10 +24,10 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     HeaderPairs,
     Response,
 )
-from ssgovern.capabilities.rules.hooks.fallbacks import fallback_named
 from ssgovern.capabilities.rules.hooks.inherited_deadline import send_within, send_within_blocking
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.capabilities.rules.sdk.fallbacks import fallback_named
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 from ssgovern.capabilities.rules.sdk.names import services_by_host
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal

@@ -17,8 +17,8 @@ from typing import Any, TypeAlias, TypeVar, cast
 
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts
-from ssgovern.capabilities.rules.hooks.fallbacks import fallback_named
 from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
+from ssgovern.capabilities.rules.sdk.fallbacks import fallback_named
 from ssgovern.capabilities.rules.sdk.governor import governor_of
 from ssgovern.capabilities.rules.sdk.names import BLOCK, parse_name
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal

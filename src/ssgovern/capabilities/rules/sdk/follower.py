@@ -18,6 +18,7 @@ from functools import partial
 
 from ssgovern.capabilities.rules.language.model import LimitRule, RuleSet
 from ssgovern.capabilities.rules.sdk.breaking import Circuit
+from ssgovern.capabilities.rules.sdk.fallbacks import missing_fallbacks
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.limiting import Limiter
@@ -112,7 +113,13 @@ class ServiceFollower:
     async def _run(self) -> None:
         subject = self.subject
         self._watches = self._registry.capability("rules").watches
-        feed = RuleFeed(self._registry, self.key, self._on_rules, labels=self._labels)
+        feed = RuleFeed(
+            self._registry,
+            self.key,
+            self._on_rules,
+            labels=self._labels,
+            warning_of=missing_fallbacks if isinstance(subject, CallTarget) else lambda _: "",
+        )
         try:
             if isinstance(subject, CallTarget) and subject.form != "block":
                 subject.on_opened = partial(self._link.soon, self._probe, subject)

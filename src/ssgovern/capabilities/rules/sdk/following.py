@@ -19,7 +19,12 @@ from ssgovern.capabilities.configuration.sdk.following import ItemFollower
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
 from ssgovern.capabilities.rules.language.items import item_group, item_prefix
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, NO_RULES, RuleSet
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    NO_RULES,
+    RuleDocument,
+    RuleSet,
+)
 from ssgovern.capabilities.rules.language.parsing import ReadDocument, read_canonical
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.following.view import CompanionRevisions
@@ -58,11 +63,13 @@ class RuleFeed:
         labels: Mapping[str, str] | None = None,
         features: Sequence[str] | None = None,
         audience: AudienceIdentity | None = None,
+        warning_of: Callable[[RuleDocument], str] = lambda _: "",
     ) -> None:
         """Create the feed. `labels` describe this program, and decide which trials include it.
 
         `features` are those of the rule language that this program obeys, by default the SDK's.
         `audience` replaces this process in trials, if the feed serves another program.
+        `warning_of` says what the publisher of a document should learn from this program.
         """
         self.service = service
         self.rules = NO_RULES
@@ -86,6 +93,7 @@ class RuleFeed:
         self._on_rules = on_rules
         self._labels = labels
         self._audience = audience
+        self._warning_of = warning_of
         self._followers: dict[str, ItemFollower] = {}
         """The open followers, by the service whose documents they follow."""
         self._tried = {each: asyncio.Event() for each in (service.service, EVERY_SERVICE)}
@@ -209,7 +217,8 @@ class RuleFeed:
         version, read = self.versions.get(name), self._read.get(name)
         if read is not None and read.skipped:
             return Usage(0, f"skipped {read.skipped[0]}")
-        return Usage(0 if version is None else version.version)
+        warning = "" if read is None or read.document is None else self._warning_of(read.document)
+        return Usage(0 if version is None else version.version, warning=warning)
 
     # --- versions --------------------------------------------------------------------------
 

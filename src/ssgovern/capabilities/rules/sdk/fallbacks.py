@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from ssgovern.capabilities.rules.language.model import BreakerRule, RuleDocument, SwitchRule
 from ssgovern.capabilities.rules.language.request import RequestFacts
 
 Fallback = TypeVar("Fallback", bound=Callable[[RequestFacts], Any])
@@ -43,6 +44,15 @@ def fallback_named(name: str) -> Callable[[RequestFacts], Any] | None:
     if function is None and name:
         _warn_once(name)
     return function
+
+
+def missing_fallbacks(document: RuleDocument) -> str:
+    """Describe the fallbacks that a document names and this program lacks; empty if none."""
+    named = (each.fallback for each in document.rules if isinstance(each, BreakerRule | SwitchRule))
+    missing = {name: None for name in named if name and name not in _registered}
+    if not missing:
+        return ""
+    return f"lacks the fallback {', '.join(missing)} (has {', '.join(_registered) or 'none'})"
 
 
 @functools.lru_cache(256)
