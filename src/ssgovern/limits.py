@@ -10,6 +10,8 @@ from __future__ import annotations
 # --- names and values ---------------------------------------------------------------------
 NAME_CHARS_MAX = 512
 """Length of a namespace, group, service or pattern, in Unicode characters."""
+NAMES_CACHED_MAX = 16_384
+"""Size of each cache of what is derived from a service's name, such as its shard."""
 NAME_BYTES_MAX = 4 * NAME_CHARS_MAX
 INSTANCE_ID_CHARS_MAX = 1024
 """Length of an instance id. The limit is generous because other registries build ids from cluster,

@@ -115,7 +115,7 @@ def check_key(key: ServiceKey) -> None:
     valid_key(*key)
 
 
-@lru_cache(maxsize=16384)
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
 def valid_key(namespace: str, group: str, service: str) -> ServiceKey:
     """Return a service key, or raise if a part is invalid. Valid keys are cached."""
     check_name("namespace", namespace)

@@ -10,6 +10,7 @@ from binascii import crc_hqx
 from functools import lru_cache
 from typing import NewType
 
+from ssgovern import limits
 from ssgovern.model.topics import home_of
 
 Slot = NewType("Slot", int)
@@ -26,7 +27,7 @@ def slot_of(namespace: str, group: str, service: str) -> Slot:
     return Slot(crc_hqx(key.encode(), 0) & (SLOTS - 1))
 
 
-@lru_cache(maxsize=16384)
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
 def shard_of(namespace: str, group: str, service: str) -> ShardId:
     """Return the shard that holds a service, or another topic."""
     key = "@@".join(home_of(namespace, group, service))

@@ -15,6 +15,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import NamedTuple
 
+from ssgovern import limits
 from ssgovern.model.names import ServiceKey
 
 SCHEMA = ".schema.json"
@@ -40,7 +41,7 @@ class Usage(NamedTuple):
 UNVERSIONED = Usage()
 
 
-@lru_cache(maxsize=16_384)
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
 def topic_of(capability: str, key: ServiceKey) -> ServiceKey:
     """Return the topic for a capability's key."""
     return ServiceKey(key.namespace, f"{capability}{_JOINT}{key.group}", key.service)

@@ -58,7 +58,7 @@ def service_key(message: model_pb2.ServiceKey) -> ServiceKey:
     return valid_key(message.namespace, message.group, message.service)
 
 
-@lru_cache(maxsize=16384)
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
 def place_of(encoded: bytes) -> tuple[ServiceKey, ShardId]:
     """Validate an encoded service key; return the key and its shard."""
     key = service_key(decode(model_pb2.ServiceKey, encoded))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
+from ssgovern import limits
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import model_pb2
 
@@ -83,7 +84,7 @@ def _time_ms(number: int) -> bytes:
     return varint(number)
 
 
-@lru_cache(maxsize=16384)
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
 def service_field(key: ServiceKey) -> bytes:
     """Return the `service` field of an `InstanceRegistered` or a `Delta`."""
     message = model_pb2.ServiceKey(namespace=key.namespace, group=key.group, service=key.service)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from ssgovern import limits
 from ssgovern.compiled import twin
 from ssgovern.model import ServiceKey, SessionId
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
@@ -137,7 +138,7 @@ def encode_record(record: Record) -> bytes:
     )
 
 
-@lru_cache(maxsize=16384)
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
 def _key_of(service: bytes) -> ServiceKey:
     # Besides saving time, caching lets all entries of a service share one key object.
     return key_from_wire(model_pb2.ServiceKey.FromString(service))
