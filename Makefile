@@ -39,7 +39,7 @@ oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows; pa
 compat: venv-dev ## Test with other projects' real clients and servers; needs Java, Go and Node.js
 	@scripts/compat.sh $(ARGS)
 
-soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=30
+soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=70
 	@$(BIN)/pytest -q -s --log-level CRITICAL tests/soak/soak.py
 
 zoo: venv-dev ## Roll out bad and good releases, and print what the judge caught; needs Maven

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 import os
 import time
@@ -16,7 +17,11 @@ from clusters import is_whole, until_status
 from soak_stage import TELEMETRY_BYTES, Stage, Usage
 from soak_work import AWAY, Work
 
-SECONDS = 60 * float(os.environ.get("MINUTES", "30"))
+SECONDS = 60 * float(os.environ.get("MINUTES", "70"))
+WARM_UP_S = 40 * 60
+"""How long the collector's memory rises, mostly while DuckDB's queues fill."""
+JUDGED_S_MIN = 20 * 60
+SAMPLE_S = 5
 KILL_EVERY_S = 90
 MUST_SUCCEED = {
     "persistent": 0.1,
@@ -82,20 +87,26 @@ class Soak:
                 print(f"{left_s / 60:3.0f} min left: {dict(self.done)}")
                 memory = {name: e.memory_bytes // 10**6 for name, e in self.samples[-1].items()}
                 print("    MB:", {name: each for name, each in memory.items() if each}, flush=True)
-            await asyncio.sleep(5)
+            await asyncio.sleep(SAMPLE_S)
 
-    def still_growing(self) -> list[str]:
-        """Print the peak of each third of the run; return what rose by 2 % in the last."""
-        size, growing = len(self.samples) // 3, []
-        thirds = [self.samples[n * size : (n + 1) * size] for n in range(3)]
-        for name, (index, kind) in itertools.product(self.samples[0], enumerate(Usage._fields)):
-            peaks = [max(each[name][index] for each in third) for third in thirds]
-            if peaks[0]:
-                print(f"{name:10} {kind:13}", *(f"{each:13,}" for each in peaks))
-            bound = max(peaks[1], TELEMETRY_BYTES * (name == "telemetry"))
-            if peaks[2] > 1.02 * bound + SLACK[index]:
-                growing.append(f"{name}: {kind}")
-        return growing
+
+def still_growing(samples: list[dict[str, Usage]]) -> list[str]:
+    """Print the peaks of both halves after the warm-up; return what rose by 2 % in the second."""
+    growing = []
+    for name, (index, kind) in itertools.product(samples[0], enumerate(Usage._fields)):
+        is_memory = kind == "memory_bytes"
+        warm = samples[WARM_UP_S // SAMPLE_S if is_memory else len(samples) // 3 :]
+        if is_memory and len(warm) < JUDGED_S_MIN // SAMPLE_S:
+            continue
+        halves = warm[: len(warm) // 2], warm[len(warm) // 2 :]
+        earlier, later = (max(each[name][index] for each in half) for half in halves)
+        if earlier:
+            print(f"{name:10} {kind:13} {earlier:13,} {later:13,}")
+        if later > 1.02 * max(earlier, TELEMETRY_BYTES * (name == "telemetry")) + SLACK[index]:
+            growing.append(f"{name}: {kind}")
+    if len(samples) < (WARM_UP_S + JUDGED_S_MIN) // SAMPLE_S:
+        print(f"memory was not judged: that takes over {(WARM_UP_S + JUDGED_S_MIN) // 60} minutes")
+    return growing
 
 
 async def soak(stage: Stage) -> Soak:
@@ -128,10 +139,13 @@ async def soak(stage: Stage) -> Soak:
 def test_nothing_is_lost_and_nothing_keeps_growing(tmp_path: Path) -> None:
     """The SDK and the gateway never fail; a port fails only for the node that is down."""
     print(f"\nthe processes' logs are in {tmp_path}")
+    # `conftest` collects only between tests. Here a gigabyte of closed clients would pile up, and
+    # freeing it at once can outlast a session.
+    gc.set_threshold(10_000)
     with ExitStack() as stack:
         run = asyncio.run(soak(Stage(stack, tmp_path)))
     print(f"succeeded: {dict(run.done)}\nfailed: {dict(run.failed)}")
-    assert not run.still_growing()
+    assert not still_growing(run.samples)
     for name in MAY_FAIL:
         failures = sum(count for what, count in run.failed.items() if what.startswith(name))
         assert failures < run.done[name] / 4, name
