@@ -144,6 +144,8 @@ def test_nothing_is_lost_and_nothing_keeps_growing(tmp_path: Path) -> None:
     gc.set_threshold(10_000)
     with ExitStack() as stack:
         run = asyncio.run(soak(Stage(stack, tmp_path)))
+    # Free Envoy's last connections to the web servers while their warnings are ignored.
+    gc.collect()
     print(f"succeeded: {dict(run.done)}\nfailed: {dict(run.failed)}")
     assert not still_growing(run.samples)
     for name in MAY_FAIL:
