@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -91,8 +92,33 @@ def test_a_published_rule_shows_for_an_application_that_registers_only_interface
 def test_a_dubbo_rule_in_the_default_group_warns(rules_node: NodeProcess) -> None:
     """Regression: a rule that was copied from ZooKeeper without `-g dubbo` did nothing."""
     words = ["publish", "-", "--as", "web.condition-router", "-s", rules_node.address]
-    assert "`-g dubbo`" in CliRunner().invoke(config, words, input="key: web").stderr
-    assert not CliRunner().invoke(config, [*words, "-g", "dubbo"], input="key: web").stderr
+    rule = "{key: web, conditions: ['=> zone = a']}"
+    assert "`-g dubbo`" in CliRunner().invoke(config, words, input=rule).stderr
+    assert not CliRunner().invoke(config, [*words, "-g", "dubbo"], input=rule).stderr
+
+
+@pytest.mark.parametrize(
+    ("ending", "rule", "warning"),
+    [
+        ("condition-router", "conditons: ['=> zone = a']", "did you mean `conditions`?"),
+        ("condition-router", "conditions: => zone = a", "it has no list `conditions`"),
+        ("condition-router", "conditions:\n- a\n b: c", "cannot read this rule: not valid yaml"),
+        ("tag-router", "tags: [{name: gray, adresses: [a]}]", "did you mean `addresses`?"),
+        ("configurators", "configs: [{parameter: {timeout: 9}}]", "did you mean `parameters`?"),
+        ("configurators", "configs: [{side: consumer, parameters: {timeout: 9}}]", ""),
+        ("configurators", '["override://0.0.0.0/com.shop.Own?timeout=9"]', ""),
+    ],
+)
+def test_a_misspelt_dubbo_rule_warns(
+    rules_node: NodeProcess, service: str, tmp_path: Path, ending: str, rule: str, warning: str
+) -> None:
+    """Regression: the command said only "published", while Dubbo could not use the rule."""
+    (file := tmp_path / f"{service}.{ending}").write_text(rule)
+    for words in (["apply", str(tmp_path), "--dry-run"], ["publish", str(file)]):
+        result = CliRunner().invoke(config, [*words, "-g", "dubbo", "-s", rules_node.address])
+        assert result.exit_code == 0
+        assert warning in result.stderr
+        assert ("warning:" in result.stderr) == bool(warning)
 
 
 def test_a_published_rule_of_dubbo_shows_in_the_status(

@@ -14,6 +14,7 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.capabilities.configuration.commands.apply import apply
+from ssgovern.capabilities.configuration.commands.dubbo import warn_of_dubbo_item
 from ssgovern.capabilities.configuration.commands.keys import new_key, rotate_key
 from ssgovern.capabilities.configuration.commands.listing import list_items
 from ssgovern.capabilities.configuration.commands.output import (
@@ -60,8 +61,6 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundEr
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-_READ_BY_DUBBO = ("dubbo.properties", ".condition-router", ".tag-router", ".configurators")
 
 _EXAMPLES = """\b
 Examples:
@@ -254,12 +253,8 @@ async def publish(
         except InvalidArgumentError as error:
             raise about_item(name, error) from None
         print_published(target, name, version, before)
-        if target.group_name == "default" and name.endswith(_READ_BY_DUBBO):
-            click.echo(
-                f"warning: Dubbo looks for {name} in the group dubbo, not in the group default."
-                " If the item is for Dubbo, publish it with `-g dubbo`.",
-                err=True,
-            )
+        if not version.secret:
+            warn_of_dubbo_item(target.group_name, name, text)
         if version.secret and version.version and before is not None and not before.secret:
             click.echo("Earlier versions are in clear: see `ss-govern config purge`.", err=True)
             click.echo(
@@ -404,6 +399,8 @@ async def edit(target: Target, name: str, comment: str) -> int:
             click.echo(f"Nothing was published; your text is in {kept}", err=True)
             raise
     print_published(target, name, version, before)
+    if not version.secret:
+        warn_of_dubbo_item(target.group_name, name, new)
     return EXIT_OK
 
 

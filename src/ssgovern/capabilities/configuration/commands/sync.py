@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import click
 
+from ssgovern.capabilities.configuration.commands.dubbo import warn_of_dubbo_item
 from ssgovern.capabilities.configuration.commands.output import print_published
 from ssgovern.capabilities.configuration.commands.text import note_if_binary, show_difference
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
@@ -175,6 +176,8 @@ class ItemSync:
             content = None if change.wanted is None else await change.wanted.read()
             if not self._target.json:
                 await self._show(group, change, content)
+            if content is not None and not change.is_secret:
+                warn_of_dubbo_item(group, change.name, content)
             if release and not self._dry_run:
                 released[change.name] = self._to_release(change, content)
             elif not self._dry_run:

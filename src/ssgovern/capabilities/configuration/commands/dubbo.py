@@ -1,0 +1,69 @@
+"""Warns of items that Dubbo would not find, or would not understand.
+
+The nodes store any content under these names, as ZooKeeper and Nacos do. Dubbo reports a rule that
+it cannot read only in its own log, and an unknown key not at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from difflib import get_close_matches
+
+import click
+
+from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error, plain_value
+from ssgovern.cli.output import visible
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP
+
+_KEYS = "configVersion scope key enabled force runtime priority dynamic valid rawRule"
+_LISTS = {
+    "condition-router": ("conditions", ""),
+    "tag-router": ("tags", "name addresses match"),
+    "configurators": (
+        "configs",
+        "type enabled side addresses providerAddresses applications services match parameters",
+    ),
+}
+"""For each ending of a rule's name: the key of its list, and the keys of the list's members."""
+
+
+def warn_of_dubbo_item(group: str, name: str, content: str | bytes) -> None:
+    """Print a warning for each mistake in an item that has one of Dubbo's names."""
+    ending = name.rpartition(".")[2]
+    if group == DEFAULT_GROUP and (ending in _LISTS or name.endswith("dubbo.properties")):
+        click.echo(
+            f"warning: Dubbo looks for {visible(name)} in the group dubbo, not in the group"
+            " default. If the item is for Dubbo, publish it with `-g dubbo`.",
+            err=True,
+        )
+    text = content if isinstance(content, str) else content.decode(errors="replace")
+    for mistake in _mistakes(text, *_LISTS[ending]) if ending in _LISTS and text.strip() else ():
+        click.echo(visible(f"warning: {name}: {mistake}"), err=True)
+
+
+def _mistakes(text: str, list_key: str, member_keys: str) -> Iterator[str]:
+    try:
+        rule = plain_value(text, "yaml")
+    except InvalidArgumentError as error:
+        verdict = "Dubbo cannot read this rule" if is_syntax_error(error) else "it was not checked"
+        yield f"{verdict}: {error.message}"
+        return
+    if isinstance(rule, list) and list_key == "configs":
+        return  # The older form of an override rule is a list of URLs.
+    yield from _unknown_keys(rule, f"{_KEYS} {list_key}")
+    members = rule.get(list_key) if isinstance(rule, dict) else None
+    if not isinstance(members, list):
+        yield f"Dubbo cannot use this rule, because it has no list `{list_key}`"
+    elif member_keys:
+        for member in members:
+            yield from _unknown_keys(member, member_keys)
+
+
+def _unknown_keys(mapping: object, keys: str) -> Iterator[str]:
+    known = keys.split()
+    for key in mapping if isinstance(mapping, dict) else ():
+        if key not in known:
+            close = get_close_matches(str(key)[:80], known, 1)
+            hint = f"did you mean `{close[0]}`?" if close else f"it knows {', '.join(known)}"
+            yield f"Dubbo does not know the key `{key!s:.80}`: {hint}"
