@@ -171,3 +171,15 @@ def test_a_restore_revives_a_key_only_on_request(
         registry.configuration.restore(name.item, 2)
     for words in (["3"], ["2", "--revive-keys"], ["1"]):
         assert "published" in run(rules_node, "restore", name.title, *words).stdout
+
+
+def test_an_old_file_that_revives_a_key_warns(rules_node: NodeProcess) -> None:
+    """Regression: applying a file again undid a revocation without a word."""
+
+    def warns(*secrets: str) -> bool:
+        rule = f"{{name: ann, keys: {[digest_of(each) for each in secrets]}}}"
+        text = f"{{kind: consumer, service: old-file, rules: [{rule}]}}"
+        return "revoked API keys of ann" in run(rules_node, "apply", "-", text=text).stderr
+
+    assert not any(warns(*each) for each in ("a", "ab", "b", "bc"))
+    assert warns(*"abc")

@@ -227,16 +227,23 @@ def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     return is_tricky or sum(map(len, texts)) > config_limits.CONFIG_INLINE_BYTES_MAX
 
 
-def _check_restore(restored: bytes, replaced: Sequence[bytes]) -> None:
-    """Reject a version that would undo the revocation of an API key, or postpone its end."""
+def gained_keys(
+    after: Iterable[RuleDocument], before: Iterable[RuleDocument]
+) -> dict[tuple[str, float], ConsumerRule]:
+    """Return the API keys, each with its end, that are new in `after` or valid for longer."""
 
-    def keys_of(compiled: Iterable[bytes]) -> Iterator[tuple[str, float, ConsumerRule]]:
-        for rule in (rule for each in _documents(compiled) for rule in each.rules):
+    def keys_of(documents: Iterable[RuleDocument]) -> Iterator[tuple[str, float, ConsumerRule]]:
+        for rule in (rule for each in documents for rule in each.rules):
             if isinstance(rule, ConsumerRule) and rule.on:
                 yield from ((key, rule.until_s or inf, rule) for key in rule.keys)
 
-    ends = dict(sorted(each[:2] for each in keys_of(replaced)))
-    if revived := [rule for key, end_s, rule in keys_of([restored]) if end_s > ends.get(key, -inf)]:
+    ends = dict(sorted(each[:2] for each in keys_of(before)))
+    return {(key, end_s): of for key, end_s, of in keys_of(after) if end_s > ends.get(key, -inf)}
+
+
+def _check_restore(restored: bytes, replaced: Sequence[bytes]) -> None:
+    """Reject a version that would undo the revocation of an API key, or postpone its end."""
+    if revived := [*gained_keys(_documents([restored]), _documents(replaced)).values()]:
         names = ", ".join(sorted({each.name for each in revived}))
         raise InvalidArgumentError(
             f"this version has API keys of {names:.200} that have since been revoked or given an"

@@ -13,7 +13,7 @@ from ssgovern.capabilities.configuration.commands.config import audience_of, aud
 from ssgovern.capabilities.configuration.commands.output import audience_text
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rules.checking.documents import CheckedDocument
+from ssgovern.capabilities.rules.checking.documents import CheckedDocument, gained_keys
 from ssgovern.capabilities.rules.commands.advice import warnings_for
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.commands.statuses import (
@@ -229,6 +229,8 @@ async def apply(
             if name in local and target.json:
                 change.unable = await store.unable(local[name].checked.document)
             _warn_of_switches(before, local.get(name))
+            if name.kind == "consumer" and name in local:
+                await _warn_of_revived_keys(store, before, local[name].checked)
             if is_release:
                 continue
             if dry_run and not target.json:
@@ -294,6 +296,31 @@ def _warn_of_switches(before: StoredDocument | None, after: LocalDocument | None
     for rule in before.document.rules:
         if rule.in_force(time.time()) and rule.name not in kept:
             click.echo(f"warning: this turns off the switch {visible(rule.id)}", err=True)
+
+
+async def _warn_of_revived_keys(
+    store: RuleStore, before: StoredDocument | None, after: CheckedDocument
+) -> None:
+    """Warn if a file brings back API keys that were revoked after the file was written."""
+    present = [before.document] if before and before.document else []
+    gained, revived = gained_keys([after.document], present), set[str]()
+    try:
+        group = store.group_of(after.name)
+        history = await store.items.history(after.name.item, group=group) if gained else []
+    except NotFoundError:
+        return  # The document is new.
+    for version in (each.version for each in history if not (each.deleted or each.audience)):
+        if earlier := read_canonical((await store.get(after.name, version)).compiled).document:
+            revived |= {
+                gained[key].name for key in gained_keys([earlier], present) if key in gained
+            }
+    if revived:
+        click.echo(
+            f"warning: this makes revoked API keys of {visible(', '.join(sorted(revived)))} valid"
+            f" again. If that is a mistake, remove them from {visible(after.name.title)} in your"
+            " file, and apply it again",
+            err=True,
+        )
 
 
 @click.command()
