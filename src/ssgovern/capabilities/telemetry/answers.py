@@ -61,6 +61,11 @@ class ServiceCalls(CallFigures):
     service: str
     reports: bool = Field(description="false: only its callers or callees know of it")
     kind: PeerKind = "service"
+    reports_partly: bool = Field(
+        default=False,
+        description="it reports far fewer calls than its callers do, so calls from callers without"
+        " telemetry may be missing",
+    )
 
 
 class ServiceCallsList(TelemetryAnswer):

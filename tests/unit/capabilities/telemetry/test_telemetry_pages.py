@@ -315,3 +315,33 @@ def test_the_tab_metrics_draws_each_metric_and_names_what_was_dropped(tmp_path: 
         assert "<img/" not in page + split
         assert visitor.page(f"{path}&q=QUEUE").count('class="panel tm-chart"') == 1
         assert "No metrics in this time" in Visitor(own, {"read": "web"}).page(path)
+
+
+@pytest.mark.parametrize(("refused", "is_named"), [(5, False), (64, True)])
+def test_the_overview_names_a_service_whose_calls_are_refused(
+    tmp_path: Path, refused: int, is_named: bool
+) -> None:
+    """Regression: all was well while a limit with a wrong unit refused most calls."""
+    with closing(Stores(tmp_path, now_ms())) as own:
+        at_ms = own.now_ms - 25_000
+        served = calls("", [0.01] * 100, at_ms, is_incoming=True)
+        counted = {"time_ms": at_ms, "source": "sdk", "passed": 100 - refused, "refused": refused}
+        own.send("report", report("pay", calls=[served], rules=[{**counted, "rule": "pay.limit"}]))
+        assert ("Rules refuse many calls to: pay" in Visitor(own).get("/")) == is_named
+
+
+@pytest.mark.parametrize(
+    ("served", "status_class", "is_marked"), [(95, 2, False), (63, 2, True), (63, 0, False)]
+)
+def test_a_service_that_reports_only_some_calls_is_marked(
+    tmp_path: Path, served: int, status_class: int, is_marked: bool
+) -> None:
+    """Regression: with an agent on only some instances, unknown callers vanished in silence."""
+    with closing(Stores(tmp_path, now_ms())) as own:
+        at_ms = own.now_ms - 25_000
+        sent = [calls("pay", [0.01] * 50, at_ms, status_class=e) for e in (2, status_class)]
+        own.send("report", report("web", calls=sent))
+        own.send(
+            "report", report("pay", calls=[calls("", [0.01] * served, at_ms, is_incoming=True)])
+        )
+        assert ("partly measured" in Visitor(own).page()) == is_marked

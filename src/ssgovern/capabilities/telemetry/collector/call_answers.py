@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
@@ -20,6 +21,9 @@ from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
 Pair = tuple[str, str]
+
+_PARTLY_SHARE, _PARTLY_CALLS_MIN = 0.8, 20
+"""The share is below `NEARLY_ALL`, so that a late report does not mark a service."""
 
 
 class MergedCalls(NamedTuple):
@@ -54,10 +58,12 @@ def _services(
     reporting = {
         each.caller if CallView(each.view).is_callers else each.callee for each in calls.tallies
     }
+    by_callee = grouped(calls.tallies, lambda each: each.callee)
     found = [
         answers.ServiceCalls(
             service=name,
             reports=name in reporting,
+            reports_partly=_reports_partly(by_callee.get(name, ())),
             kind="service" if name in reporting else kind_of_peer(name),
             **calls.figures(received.get(name, ())),
         )
@@ -65,6 +71,20 @@ def _services(
         if name
     ]
     return sorted(found, key=lambda each: (-each.calls, each.service))
+
+
+def _reports_partly(tallies: Sequence[CallTally]) -> bool:
+    """Whether a service reports only some of its calls, as with an agent on some instances.
+
+    Its calls from unknown callers then cannot be told from those that named callers have counted.
+    Failed calls are left out, because they may never have arrived.
+    """
+    good = Counter[int]()
+    for each in tallies:
+        good[each.view] += sum(each.counts) - each.errors
+    own = max(good[CallView.CALLEE], good[CallView.CALLEE_SPANS])
+    sent = max(good[CallView.CALLER], good[CallView.CALLER_SPANS])
+    return sent >= _PARTLY_CALLS_MIN and 0 < own < _PARTLY_SHARE * sent
 
 
 # --- topology ------------------------------------------------------------------------------

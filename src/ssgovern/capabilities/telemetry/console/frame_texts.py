@@ -62,6 +62,10 @@ TEXTS = {
     "telemetry_why_clearing": ("Clearing: {names}", "告警恢复中：{names}"),
     "telemetry_why_failing": ("Failing: {names}", "出错：{names}"),
     "telemetry_why_slow": ("Slow: {names}", "缓慢：{names}"),
+    "telemetry_why_refusing": (
+        "Rules refuse many calls to: {names}",
+        "规则拒绝了大量调用：{names}",
+    ),
     "telemetry_why_unknown_alarms": ("Alarms could not be read: {names}", "无法读取告警：{names}"),
     "telemetry_why_unknown_calls": (
         "Calls could not be read: {names}",

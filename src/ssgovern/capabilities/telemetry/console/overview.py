@@ -18,6 +18,7 @@ from ssgovern.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.api.http.console.site import OverviewPart, ServicePanel, Site
 from ssgovern.api.http.console.views import ServiceFlag
 from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
+from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.changes.bodies import SystemChanges
 from ssgovern.capabilities.telemetry.console import graph
@@ -34,9 +35,9 @@ from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
 from ssgovern.capabilities.telemetry.console.graph import JudgedService
 from ssgovern.capabilities.telemetry.console.lookups import collector_facts
 from ssgovern.capabilities.telemetry.console.traffic import whole_traffic
-from ssgovern.capabilities.telemetry.queries import TopologyQuery
+from ssgovern.capabilities.telemetry.queries import RuleCountsQuery, TopologyQuery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, visible_in
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 
@@ -47,6 +48,8 @@ _NAMED = 3
 _NAMESPACES_MAX = 8
 _EDGES_MAX = 2_000
 _CHANGES_RANGE = "6h"
+_REFUSED_SHARE, _REFUSED_CALLS_MIN = 0.1, 20
+"""The bounds of the alarm `refused` that the manual recommends."""
 
 
 class Trouble(NamedTuple):
@@ -63,6 +66,8 @@ class Troubles(NamedTuple):
     missing: list[str]
     called: Sequence[tuple[str, str]] = ()
     """The namespace and name of every service that was judged, with or without trouble."""
+    refusing: Sequence[tuple[str, str]] = ()
+    """The same for the services whose rules refuse many calls, which do not count as failed."""
 
 
 def add(site: Site) -> None:
@@ -103,7 +108,7 @@ async def _alarms_of_service(site: Site, call: ConsoleCall, key: ServiceKey) -> 
 
 
 async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
-    found, missing, called = [], [], []
+    found, missing, called, refusing = [], [], [], []
     for visit in visits:
         await visit.load_bounds()
         window = visit.window("1m", settled=True)._replace(until_ms=visit.now_ms + 1)
@@ -114,9 +119,18 @@ async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
             for each in graph.judged(calls, visit.address.bounds).values()
             if each.condition in ("failing", "slow")
         ]
+        try:
+            counts = (await visit.ask(RuleCountsQuery(**visit.scope(window)))).counts
+        except UnsupportedTypeError as error:
+            # The collector is older than this node. Its calls are still worth showing.
+            counts = []
+            missing.append(error.message)
+        received = {each.service: each.calls for each in calls.services}
+        ratios = refused_ratios(received, {}, counts, _REFUSED_CALLS_MIN)
+        refusing += [(visit.address.namespace, e) for e in ratios if ratios[e] > _REFUSED_SHARE]
         missing += [f"{id_}: {reason}" for id_, reason in visit.missing.items()]
     found.sort(key=_severity, reverse=True)
-    return Troubles(found, list(dict.fromkeys(missing)), called)
+    return Troubles(found, list(dict.fromkeys(missing)), called, refusing)
 
 
 def _severity(trouble: Trouble) -> tuple[float, float]:
@@ -170,6 +184,8 @@ async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
     for at, each in () if isinstance(troubles, SsGovernError) else troubles.found:
         word, is_bad = say(f"telemetry_is_{each.condition}"), each.condition == "failing"
         flags.append(ServiceFlag(at.namespace, each.calls.service, word, is_bad))
+    for namespace, service in () if isinstance(troubles, SsGovernError) else troubles.refusing:
+        flags.append(ServiceFlag(namespace, service, say("telemetry_refusing")))
     return flags
 
 
@@ -215,6 +231,7 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
             if e.service.condition == condition
         ]
         reason(into, condition, names)
+    reason(notes, "refusing", [_named(*each) for each in troubles.refusing])
     reason(notes, "unknown_calls", troubles.missing)
 
     newest = next((each.namespace for each in changes.changes), "")

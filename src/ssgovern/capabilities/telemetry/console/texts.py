@@ -109,6 +109,18 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "legend_slow": ("p99 ≥ {time}", "p99 ≥ {time}"),
     "silent": ("seen by callers", "由调用方测得"),
     "silent_text": ("This service reports nothing itself.", "该服务自身没有上报数据。"),
+    "partly": ("partly measured", "仅部分测得"),
+    "partly_text": (
+        (
+            "This service reports far fewer calls than its callers do, so calls from callers"
+            " without telemetry may be missing. Check that all of its instances send telemetry."
+        ),
+        (
+            "该服务上报的调用远少于其调用方上报的，因此没有遥测的调用方发来的调用可能未被计入。"
+            "请检查它的所有实例是否都在发送遥测数据。"
+        ),
+    ),
+    "refusing": ("refuses calls", "拒绝调用"),
     # --- a service
     "slow_traces": ("Slow traces", "慢链路"),
     "failed_traces": ("Failed traces", "失败链路"),
