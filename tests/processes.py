@@ -17,8 +17,11 @@ from forked import ForkedCommand
 EXIT_S_MAX = 60.0
 
 
-_PORTS = range(20_000, 30_000)
-"""Below the ephemeral port range, so that a restarted node finds its port free."""
+_PORTS = [each for each in range(20_000, 32_000) if each // 1000 % 2 == 0]
+"""Below the ephemeral port range, so that a restarted node finds its port free.
+
+Every other thousand is left out, because a Nacos port also takes the port 1000 above it, for gRPC.
+"""
 _WORKERS = 4
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % _WORKERS
 _ports = itertools.cycle(_PORTS[_WORKER::_WORKERS])
