@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # `make compat`: install the programs of examples/clients in .compat/, and test them.
-# Arguments go to pytest, and AREA selects the tests of one area.
+# Arguments go to pytest, and AREA selects the tests of one area. Without either, the long trials
+# that `make test` leaves out run too.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,6 +16,11 @@ files=tests/compat
 .venv/bin/python tests/compat/install_seata.py
 .venv/bin/python tests/compat/install_spring.py
 .venv/bin/python tests/compat/install_spring_config.py
+
+if [ -z "${AREA:-}" ] && [ $# = 0 ]; then
+    echo "==> compat: long trials with real processes"
+    .venv/bin/pytest -q -m long -n "${WORKERS:-2}" --dist loadfile tests/integration tests/console
+fi
 
 # In a network namespace the usual ports are free, and no library can reach another machine.
 # Dubbo and Nacos for Python need an interface besides loopback; this one leads nowhere.

@@ -106,7 +106,7 @@ real_processes() {
     # The tests of a file share nodes and browsers, so they stay on one worker. They wait for
     # time-outs more than half of the time, which is the reason for the extra worker.
     stage "tests: real processes" "$bin/pytest" -q -n "$((workers + 1))" --dist loadfile \
-        --ignore=$power_cut "${real_folders[@]}"
+        -m "not long" --ignore=$power_cut "${real_folders[@]}"
     # The stage above also cuts the power of loop devices; the two must not overlap.
     stage "tests: power cuts of a node" "$bin/pytest" -q $power_cut
 }

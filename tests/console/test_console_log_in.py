@@ -417,6 +417,7 @@ def test_a_token_is_made_used_and_revoked(guarded: Guarded, page: Page, shot: Sh
     assert token.rpartition("_")[2] not in page.content()
 
 
+@pytest.mark.long
 def test_every_page_is_accessible(page: Page, accessible: Callable[[Page], None]) -> None:
     """axe-core finds no fault, and all text has the contrast of WCAG 2.1, level AA."""
     page.goto("/login")

@@ -179,6 +179,7 @@ def test_a_caller_obeys_the_button(caller: httpx.Client, opened: Opened, shot: S
     expect(row).to_contain_text(name)
 
 
+@pytest.mark.long
 def test_a_newcomer_splits_retries_and_limits(
     guarded: Guarded, opened: Opened, accessible: Callable[[Page], None]
 ) -> None:
@@ -241,6 +242,7 @@ def test_a_newcomer_splits_retries_and_limits(
 
 
 @pytest.mark.parametrize("kind", sorted(FORMS))
+@pytest.mark.long
 def test_a_form_is_accessible(
     kind: str, opened: Opened, accessible: Callable[[Page], None]
 ) -> None:

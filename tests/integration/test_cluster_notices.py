@@ -13,7 +13,7 @@ from forked import run_forked
 from telemetry import CollectorProcess
 from waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 ENTRY = "kind: entry\nservice: gateway\nrules:\n- {match: {path: /shop/*}, forward: shop}\n"
 

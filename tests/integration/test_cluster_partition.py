@@ -232,6 +232,7 @@ async def unreachable(
 @pytest.mark.timeout(360 + 10 * PARTITION_S)
 @pytest.mark.parametrize("role", ["controller", "other"] if ALL else ["controller"])
 @pytest.mark.parametrize("firewall", FIREWALLS if ALL else ["large-in"])
+@pytest.mark.long
 def test_a_node_behind_a_firewall_withdraws(site: Site, firewall: str, role: str) -> None:
     """A node that still sends heartbeats is replaced, and no other node is ever fenced."""
 
@@ -258,6 +259,7 @@ def test_a_node_behind_a_firewall_withdraws(site: Site, firewall: str, role: str
 
 @needs_nft
 @pytest.mark.parametrize("check", SPARING_LINKS if ALL else ["unreachable"])
+@pytest.mark.long
 def test_a_fault_that_leaves_the_links_open_is_named(site: Site, check: str) -> None:
     """Both faults went unreported, because the nodes kept exchanging messages."""
 

@@ -10,6 +10,7 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
+import pytest
 from forked import run_forked
 from processes import NodeProcess, free_port
 from test_access_of_a_cluster import init
@@ -17,6 +18,8 @@ from test_doctor import checks_of
 from waiting import wait_until
 
 import ssgovern
+
+pytestmark = pytest.mark.long
 
 
 def test_a_node_keeps_a_bounded_number_of_private_backups(tmp_path: Path) -> None:
