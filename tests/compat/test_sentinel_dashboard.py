@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import json
 import re
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -70,6 +71,9 @@ def test_a_node_shows_sentinel_s_figures(terminals: Terminals, http: httpx.Clien
     wait_until(lambda: "shop has no instance at 127.0.0.1" in node.log.read_text())
     assert http.get("http://127.0.0.1:8719/setRules?type=flow&data=[]").status_code == 400
 
+    # Sentinel does not index the second in which its metric log was opened, so it never reports
+    # that second's calls.
+    time.sleep(1.0)
     instance = {"host": "127.0.0.1", "port": 8035, "ephemeral": False}
     address = f"{_NODE}/api/v1/namespaces/default/services/default/shop/instances/one"
     assert http.put(address, json=instance).is_success
