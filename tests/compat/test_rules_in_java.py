@@ -94,7 +94,8 @@ def admitted(http: httpx.Client, path: str, calls: int, **headers: str) -> int:
     [
         ("{match: {path: /orders}, rate: 3/s}", "/orders", 3),
         ("{match: {path: /orders}, concurrency: 2}", "/orders?ms=700", 2),
-        ("{match: {path: /orders}, rate: 60/m, burst: 1, wait: 2500ms}", "/orders", 3),
+        # Each round begins just after the last one's final call, so its calls wait 1, 2 and 3 s.
+        ("{match: {path: /orders}, rate: 60/m, burst: 1, wait: 3s}", "/orders", 3),
         ("{match: {path: '/orders/{id}'}, rate: 3/s}", "/orders/17", 3),
         ("{match: {path: /orders}, concurrency: 0}", "/orders", 0),
         ("{concurrency: 0}", "/orders", 0),
