@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from urllib.error import HTTPError
 
 
 def now() -> float:
@@ -25,12 +26,15 @@ def wait_until(
 ) -> None:
     """Wait in real time, without a loop; `found` describes the actual state on a timeout.
 
-    A port that is not open yet counts as an unmet condition.
+    A port that is not open yet, or an error status from urllib, counts as an unmet condition.
     """
     ends = time.monotonic() + seconds
     while True:
         with suppress(OSError):
-            if condition():
-                return
+            try:
+                if condition():
+                    return
+            except HTTPError as response:
+                response.close()
         assert time.monotonic() < ends, f"it did not come to that: {found()}"
         time.sleep(0.05)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
-import time
 import urllib.request
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ from clusters import Cluster, is_whole, until_status
 from forked import run_forked
 from processes import NodeProcess, free_port
 from transacting import coordinator_of, working
+from waiting import wait_until
 
 import ssgovern
 from ssgovern import CheckState
@@ -77,16 +77,16 @@ def check_other_protocols(ports: tuple[int, int], version: str, token: str = "")
         if token:
             headers["authorization"] = f"Bearer {token}"
         request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)
-        deadline = time.monotonic() + 60
-        while True:
-            try:
-                with urllib.request.urlopen(request, timeout=60) as answer:
-                    return json.load(answer)
-            except OSError:
-                # Two other nodes can serve the SDK while this one is still starting.
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.1)
+        bodies: list[bytes] = []
+
+        def is_answered() -> bool:
+            with urllib.request.urlopen(request, timeout=60) as answer:
+                bodies.append(answer.read())
+            return True
+
+        # Two other nodes can serve the SDK while this one is still starting.
+        wait_until(is_answered, lambda: f"an answer to {path}")
+        return json.loads(bodies[0])
 
     if int(version) < 3:
         return
