@@ -99,6 +99,16 @@ def test_a_leader_whose_disk_is_full_lets_another_lead() -> None:
         assert run.processes[old].alive
 
 
+def test_a_candidate_whose_disk_fails_exits_although_its_peers_are_connected() -> None:
+    """Otherwise it would never be restarted, and a run would report that it is behind."""
+    with group() as run:
+        process = run.processes[leader_of(run)]
+        for disk in process.machine.disks.values():
+            disk.fail_syncs = 1
+        run.advance(3.0)
+        assert not process.alive
+
+
 def leader_of_or_none(run: CandidatesRun) -> NodeId | None:
     leader = run.leader()
     return None if leader is None else leader.id

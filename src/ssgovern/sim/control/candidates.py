@@ -14,6 +14,7 @@ import random
 import struct
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import closing
 from typing import Final
 
 from ssgovern.controller.log import MetadataEntry
@@ -92,15 +93,16 @@ class SimCandidate:
             snapshot=self.state.encode,
         )
         self._term = driver.term
-        server = await asyncio.start_server(self._serve, "0.0.0.0", _PORT)
-        async with server, TaskGroup() as group:
-            group.create_task(driver.run())
-            group.create_task(self._append())
-            group.create_task(self._read())
-            group.create_task(self._run_requests())
-            for other in run.nodes:
-                if other != self.node:
-                    group.create_task(self._link(other))
+        # Since Python 3.12, `async with server` would wait until the peers have disconnected.
+        with closing(await asyncio.start_server(self._serve, "0.0.0.0", _PORT)):
+            async with TaskGroup() as group:
+                group.create_task(driver.run())
+                group.create_task(self._append())
+                group.create_task(self._read())
+                group.create_task(self._run_requests())
+                for other in run.nodes:
+                    if other != self.node:
+                        group.create_task(self._link(other))
 
     # --- links -----------------------------------------------------------------------------
 
