@@ -62,7 +62,7 @@ sim: venv-dev ## Simulate with many seeds: make sim SEEDS=0-1999
 	@$(BIN)/python -m ssgovern.sim --seeds $(SEEDS) $(ARGS)
 
 bench: venv-dev ## Measure against etcd and ZooKeeper, print the table
-	@echo "==> bench: takes several minutes and needs an idle machine"
+	@echo "==> bench: needs an idle machine, and minutes for each case; ARGS='--only NAME' runs one"
 	@$(BIN)/python -m benchmarks $(ARGS)
 
 docs: venv-dev ## Check the links in the documents
