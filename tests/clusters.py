@@ -124,6 +124,19 @@ def is_whole(nodes: int) -> Callable[[ClusterStatus], bool]:
     return holds
 
 
+def has_rejoined(node_id: int, before: ClusterStatus) -> Callable[[ClusterStatus], bool]:
+    """Return whether a restarted node has a new session, and the cluster is whole again.
+
+    `is_whole` alone also holds just after a kill, until the other nodes have noticed it.
+    """
+
+    def session_in(status: ClusterStatus) -> int:
+        return next(node.session for node in status.nodes if node.node_id == node_id)
+
+    whole = is_whole(len(before.nodes))
+    return lambda status: session_in(status) > session_in(before) and whole(status)
+
+
 class Load:
     """Writers that record acknowledged writes, and a subscriber that checks its lists.
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import Cluster, Load, is_whole, until_status
+from clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from forked import run_forked
 from processes import NodeProcess
 from waiting import until
@@ -254,7 +254,7 @@ def test_a_candidate_that_lost_its_votes_must_be_added_again(
     async def program() -> None:
         load = Load()
         async with three.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             async with load.on(registry):
                 victim = three.nodes[2]
                 victim.kill(signal.SIGKILL)
@@ -265,14 +265,12 @@ def test_a_candidate_that_lost_its_votes_must_be_added_again(
                 assert "To let it vote again, remove and re-add it" in said
                 for _ in range(2):
                     victim.start()
-                    await until_status(registry, is_whole(3))
+                    status = await until_status(registry, has_rejoined(2, status))
                     assert (victim.data_dir / "damaged.json").exists()
                     victim.kill(signal.SIGKILL)
                 victim.start()
-                await until_status(registry, is_whole(3))
-                status = await registry.cluster_status()
-                if status.controller_id == 2:
-                    raise AssertionError("it leads without its votes")
+                status = await until_status(registry, has_rejoined(2, status))
+                assert status.controller_id != 2, "it leads without its votes"
                 await registry.cluster_candidates(remove=2)
                 await registry.cluster_candidates(add=2)
                 await until_status(registry, lambda status: sorted(status.candidates) == [1, 2, 3])
