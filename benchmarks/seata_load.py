@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 import uvloop
-from databases import postgresql  # type: ignore[import-not-found]
-from seata_clients import DATABASE, Client, connected  # type: ignore[import-not-found]
+from support.databases import postgresql  # type: ignore[import-not-found]
+from support.seata_clients import DATABASE, Client, connected  # type: ignore[import-not-found]
 
 from benchmarks.contender import Place, on_cores, running
 from benchmarks.load import LoadError

@@ -8,7 +8,7 @@ bin=.venv/bin
 workers=${WORKERS:-2}
 real_folders=(tests/integration tests/console)
 without_real=("${real_folders[@]/#/--ignore=}")
-power_cut=tests/integration/test_power_cut.py
+power_cut=tests/integration/storage/test_power_cut.py
 
 # Without the bytecode cache every worker compiles the package and rewrites all tests again.
 unset PYTHONDONTWRITEBYTECODE
@@ -114,11 +114,11 @@ real_processes() {
 # The SDK and the command again, with the oldest libraries in front of the locked ones.
 oldest() {
     stage "tests: the SDK with the oldest libraries" env PYTHONPATH="$PWD/.venv/oldest:$PWD/tests" \
-        "$bin/pytest" -q -p oldest -m "not slow" -n "$((workers + 1))" --dist loadfile \
+        "$bin/pytest" -q -p support.oldest -m "not slow" -n "$((workers + 1))" --dist loadfile \
         tests/integration/calls/test_client_{conformance,options}.py \
         tests/integration/calls/test_{failing_callees,idle_connections,new_workers,served_requests}.py \
-        tests/integration/test_{barrier_idioms,client,governor}.py \
-        --deselect tests/integration/test_barrier_idioms.py::test_django \
+        tests/integration/{transactions/test_barrier_idioms,registry/test_client,rules/test_governor}.py \
+        --deselect tests/integration/transactions/test_barrier_idioms.py::test_django \
         tests/unit/{asgi,cli,client,transport,wire} \
         tests/unit/capabilities/{migrate,rules/hooks,telemetry/sdk}
 }

@@ -16,9 +16,9 @@ from typing import Any
 import httpx
 import pytest
 from install_registries import REGISTRIES, has_registry
-from pods import ROOT
-from processes import free_port
-from waiting import wait_until
+from support.pods import ROOT
+from support.processes import free_port
+from support.waiting import wait_until
 
 BIN = REGISTRIES / "kubernetes/env/bin"
 CHART = ROOT / "deploy/helm/ss-govern"

@@ -11,9 +11,9 @@ from typing import Any
 
 import httpx
 from install_registries import REGISTRIES
-from processes import free_port
 from programs import START_S_MAX, Program
-from waiting import wait_until
+from support.processes import free_port
+from support.waiting import wait_until
 
 CONSUL = REGISTRIES / "consul" / "env" / "bin" / "consul"
 

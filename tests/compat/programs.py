@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from pages import INSTALLED, commands, stamp_of
-from waiting import wait_until
+from support.waiting import wait_until
 
 START_S_MAX = 240.0
 """Several JVMs start at once."""

@@ -12,12 +12,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from forked import run_forked
 from install_spring import BUILT, JAVA_8
 from install_telemetry import TOOLS
-from processes import free_port
-from proxies import Site, running_site
-from waiting import wait_until
+from support.forked import run_forked
+from support.processes import free_port
+from support.proxies import Site, running_site
+from support.waiting import wait_until
 
 needs_spring = pytest.mark.skipif(not BUILT.exists(), reason="the Spring starter is not built")
 

@@ -14,9 +14,6 @@ from dataclasses import dataclass, field
 
 import pytest
 from balancer import balancing
-from clusters import Cluster, is_whole
-from nacos_clients import nacos_port
-from processes import free_port
 from programs import (
     CHANGE_S_MAX,
     HAS_DIG,
@@ -35,7 +32,10 @@ from programs import (
     ports_in_dns,
     until_all,
 )
-from waiting import wait_until
+from support.clusters import Cluster, is_whole
+from support.nacos_clients import nacos_port
+from support.processes import free_port
+from support.waiting import wait_until
 
 from ssgovern import blocking
 

@@ -29,7 +29,7 @@ from programs import (
     srv_ports,
     until_all,
 )
-from waiting import wait_until
+from support.waiting import wait_until
 
 from ssgovern import blocking
 

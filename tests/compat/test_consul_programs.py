@@ -13,9 +13,9 @@ import httpx
 import pytest
 from install_registries import REGISTRIES, has_registry
 from pages import INSTALLED
-from processes import NodeProcess, free_port
 from programs import CHANGE_S_MAX, HAS_JAVA, ISOLATED, START_S_MAX, Program, is_listening, until_all
-from waiting import wait_until
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 _STATE = """
 terraform {

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from install_telemetry import TOOLS, is_installed
 from pages import ROOT
-from tutorials import Reader
+from support.tutorials import Reader
 
 from ssgovern.capabilities.proxy.envoy.directory import try_lock
 

@@ -19,12 +19,12 @@ from statistics import quantiles
 
 import httpx
 import pytest
-from callees import FACES, Face
-from certificates import Papers
 from install_telemetry import TOOLS, is_installed
-from processes import free_port
-from proxies import running_site
-from waiting import wait_until
+from support.callees import FACES, Face
+from support.certificates import Papers
+from support.processes import free_port
+from support.proxies import running_site
+from support.waiting import wait_until
 
 import ssgovern.blocking
 

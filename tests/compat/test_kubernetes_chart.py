@@ -15,10 +15,10 @@ from typing import Any
 import httpx
 import pytest
 from control_plane import BIN, CHART, IMAGE, WAIT_S, ZONES, ControlPlane, control_plane, render
-from forked import run_forked
-from hosts import Hosts
-from pods import MANIFEST, ROOT, Pods, files_in, manifests
-from waiting import wait_until
+from support.forked import run_forked
+from support.hosts import Hosts
+from support.pods import MANIFEST, ROOT, Pods, files_in, manifests
+from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(900)
 

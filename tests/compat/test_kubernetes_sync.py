@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 import yaml
 from control_plane import WAIT_S, ControlPlane, KubeNamespace, control_plane, render
-from forked import run_forked
-from migrating import wait_serving
-from pods import manifests
-from processes import NodeProcess
-from waiting import wait_until
+from support.forked import run_forked
+from support.migrating import wait_serving
+from support.pods import manifests
+from support.processes import NodeProcess
+from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern import Instance, Status

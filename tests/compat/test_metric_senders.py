@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from forked import run_forked
 from install_telemetry import SENDERS, TOOLS, is_installed
-from processes import free_port
-from telemetry import Watched
-from waiting import wait_until
+from support.forked import run_forked
+from support.processes import free_port
+from support.telemetry import Watched
+from support.waiting import wait_until
 
 ALARM = """\
 kind: alarm

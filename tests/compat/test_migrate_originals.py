@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 from install_registries import has_registry
-from migrating import (
+from originals import original_consul, original_eureka
+from support.migrating import (
     HOST,
     BridgeRuns,
     ConsulUser,
@@ -18,9 +19,8 @@ from migrating import (
     user_of,
     wait_serving,
 )
-from originals import original_consul, original_eureka
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern.blocking
 

@@ -17,9 +17,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from clusters import Cluster, is_whole, until_status
-from nacos_clients import nacos_port
 from programs import HAS_JAVA, START_S_MAX, Program, Terminals, is_listening, ports_in, until_all
+from support.clusters import Cluster, is_whole, until_status
+from support.nacos_clients import nacos_port
 
 import ssgovern
 from benchmarks.load import LoadError

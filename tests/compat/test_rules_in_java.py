@@ -21,7 +21,7 @@ from programs import (
     is_listening,
     until_all,
 )
-from waiting import wait_until
+from support.waiting import wait_until
 
 from ssgovern import blocking
 from ssgovern.capabilities.rules.checking.documents import check_text

@@ -13,12 +13,12 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from clusters import Cluster, is_whole, until_status
-from databases import Database, mariadb, postgresql
 from install_seata import BUILT
 from pages import INSTALLED
 from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
-from waiting import wait_until
+from support.clusters import Cluster, is_whole, until_status
+from support.databases import Database, mariadb, postgresql
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.transactions.client import Coordinator

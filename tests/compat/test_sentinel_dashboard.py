@@ -13,7 +13,7 @@ from typing import Any
 import httpx
 import pytest
 from programs import HAS_JAVA, ISOLATED, START_S_MAX, Program, Terminals, is_listening, until_all
-from waiting import wait_until
+from support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(
     not (HAS_JAVA and ISOLATED), reason="needs Java and a network namespace"

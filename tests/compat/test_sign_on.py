@@ -15,13 +15,13 @@ from typing import Any
 
 import httpx
 import pytest
-from browsers import chromium
-from clusters import Cluster
-from forked import ForkedCommand, run_forked
 from install_sign_on import PROVIDER
 from playwright.sync_api import Browser, Page, expect
-from processes import free_port
-from waiting import wait_until
+from support.browsers import chromium
+from support.clusters import Cluster
+from support.forked import ForkedCommand, run_forked
+from support.processes import free_port
+from support.waiting import wait_until
 
 from ssgovern.service.access import new_token
 

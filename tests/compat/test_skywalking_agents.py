@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from certificates import Papers
-from forked import run_forked
 from install_telemetry import SENDERS, TOOLS, is_installed
-from processes import free_port
 from programs import START_S_MAX, Program, is_listening
-from telemetry import Watched
-from waiting import wait_until
+from support.certificates import Papers
+from support.forked import run_forked
+from support.processes import free_port
+from support.telemetry import Watched
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.client.operating.access import AccessAdministration

@@ -10,10 +10,10 @@ import pytest
 from install_spring_config import BUILT
 from install_telemetry import TOOLS, is_installed
 from pages import ROOT
-from processes import free_port
 from spring_programs import START_S, Program, SpringSite, spring_site
-from tutorials import Reader, blocks
-from waiting import wait_until
+from support.processes import free_port
+from support.tutorials import Reader, blocks
+from support.waiting import wait_until
 
 from ssgovern.service.access import new_token
 

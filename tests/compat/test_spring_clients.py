@@ -9,13 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from certificates import Papers
-from clusters import Cluster, is_whole, until_status
-from forked import run_forked
 from install_spring import RELEASES
-from processes import NodeProcess, free_port
-from proxies import Traffic, get
-from roles import documented_grants, token_with
 from spring_programs import (
     START_S,
     SpringSite,
@@ -24,7 +18,13 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
-from waiting import wait_until
+from support.certificates import Papers
+from support.clusters import Cluster, is_whole, until_status
+from support.forked import run_forked
+from support.processes import NodeProcess, free_port
+from support.proxies import Traffic, get
+from support.roles import documented_grants, token_with
+from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(900)]
 

@@ -11,12 +11,12 @@ from typing import Any
 
 import httpx
 import pytest
-from forked import run_forked
 from install_spring_config import BUILT, RELEASES
 from pages import ROOT
-from processes import free_port
 from spring_programs import START_S, Program, SpringSite, spring_site
-from waiting import wait_until
+from support.forked import run_forked
+from support.processes import free_port
+from support.waiting import wait_until
 
 from ssgovern.service.access import new_token
 

@@ -9,11 +9,11 @@ from contextlib import ExitStack, suppress
 import pytest
 from install_spring import BUILT
 from install_telemetry import TOOLS, is_installed
-from processes import free_port
-from proxies import Command, Traffic, get
 from spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
-from telemetry import CollectorProcess
-from waiting import wait_until
+from support.processes import free_port
+from support.proxies import Command, Traffic, get
+from support.telemetry import CollectorProcess
+from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 

@@ -8,7 +8,6 @@ from typing import NamedTuple
 import httpx
 import pytest
 from install_spring import RELEASES
-from processes import free_port
 from scripted_service import ScriptedService, scripted_service
 from spring_programs import (
     START_S,
@@ -18,7 +17,8 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
-from waiting import wait_until
+from support.processes import free_port
+from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(900)]
 

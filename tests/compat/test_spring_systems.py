@@ -13,11 +13,11 @@ from pathlib import Path
 import httpx
 import pytest
 from install_spring import JAVA_8, ROOT, STARTER_ON_BOOT_2
-from processes import free_port
-from proxies import Traffic, get
-from roles import token_with
 from spring_programs import START_S, Program, SpringSite, needs_spring, route_to_stock, spring_site
-from waiting import wait_until
+from support.processes import free_port
+from support.proxies import Traffic, get
+from support.roles import token_with
+from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 

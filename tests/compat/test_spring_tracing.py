@@ -17,8 +17,8 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
-from telemetry import CollectorProcess
-from waiting import wait_until
+from support.telemetry import CollectorProcess
+from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from install_spring import BUILT
 from spring_programs import needs_spring
-from tutorials import Reader
+from support.tutorials import Reader
 
 
 @needs_spring

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 from install_telemetry import SENDERS, TOOLS, is_installed
-from processes import free_port
 from programs import START_S_MAX, Program, is_listening
-from telemetry import Watched
-from waiting import wait_until
+from support.processes import free_port
+from support.telemetry import Watched
+from support.waiting import wait_until
 
 from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 

@@ -16,14 +16,14 @@ from typing import Any
 
 import httpx
 import pytest
-from archives import extract
-from callees import HttpCallee
-from clusters import Cluster, Load, is_whole, until_status
-from nacos_clients import nacos_port
 from pages import ROOT
-from processes import free_port
-from proxies import Traffic
-from waiting import wait_until
+from support.archives import extract
+from support.callees import HttpCallee
+from support.clusters import Cluster, Load, is_whole, until_status
+from support.nacos_clients import nacos_port
+from support.processes import free_port
+from support.proxies import Traffic
+from support.waiting import wait_until
 
 import ssgovern
 

@@ -12,11 +12,11 @@ from typing import Any
 import httpx
 import pytest
 from install_telemetry import TOOLS, is_installed
-from processes import free_port
 from programs import Program, is_listening
-from record_stores import RecordStoreContract
-from telemetry import CollectorProcess, Watched, now_ms, post_report, report
-from waiting import wait_until
+from support.processes import free_port
+from support.record_stores import RecordStoreContract
+from support.telemetry import CollectorProcess, Watched, now_ms, post_report, report
+from support.waiting import wait_until
 
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.capabilities.telemetry.store.victorialogs import VictoriaRecords

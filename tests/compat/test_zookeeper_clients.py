@@ -13,13 +13,13 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from clusters import Cluster, is_whole, until_status
-from forked import run_forked
 from install_zookeeper import BUILT
 from pages import INSTALLED
 from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
-from roles import documented_grants, token_with
-from waiting import wait_until
+from support.clusters import Cluster, is_whole, until_status
+from support.forked import run_forked
+from support.roles import documented_grants, token_with
+from support.waiting import wait_until
 
 from ssgovern import blocking
 

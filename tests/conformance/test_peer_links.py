@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from peers import ASK, TELL, Answering, Post, identity_of
 from places import Run
-from waiting import until
+from support.peers import ASK, TELL, Answering, Post, identity_of
+from support.waiting import until
 
 from ssgovern import limits
 from ssgovern.errors import DeadlineExceededError, FencedError, UnavailableError

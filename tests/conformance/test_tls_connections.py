@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import Dialler, Papers
 from places import PLACES, Run
+from support.certificates import Dialler, Papers
 from test_connections import HOST, MEGABYTE, Echo, Observer, Recorder
 
 from ssgovern.transport.connection import FrameConnection

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browsers import chromium
 from console_site import Site
 from playwright.sync_api import Browser, Page
+from support.browsers import chromium
 
 WAIT_MS = 90_000.0
 """A node compiles all templates for its first page, which takes long on a loaded machine."""

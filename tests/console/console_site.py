@@ -5,9 +5,9 @@ from __future__ import annotations
 import socket
 from pathlib import Path
 
-from clusters import Cluster
-from processes import free_port
-from waiting import wait_until
+from support.clusters import Cluster
+from support.processes import free_port
+from support.waiting import wait_until
 
 
 class Site:

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 
 import pytest
-from alarm_receivers import MockReceiver, receiving
 from playwright.sync_api import Browser, Page, expect
+from support.alarm_receivers import MockReceiver, receiving
+from support.waiting import wait_until
 from test_console_log_in import ADMIN, READER, Guarded, enter
-from waiting import wait_until
 
 RULES = """kind: alarm
 service: orders

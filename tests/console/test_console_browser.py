@@ -12,7 +12,7 @@ import pytest
 from console_site import Site
 from playwright.sync_api import Locator, Page, Route, expect
 from playwright.sync_api import TimeoutError as PlaywrightTimeoutError
-from waiting import wait_until
+from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern import Instance, limits

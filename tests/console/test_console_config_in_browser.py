@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from console_site import Site
 from playwright.sync_api import Page, expect
-from waiting import wait_until
+from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern.errors import UnsupportedTypeError

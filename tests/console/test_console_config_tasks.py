@@ -12,10 +12,10 @@ from typing import NamedTuple
 import httpx
 import pytest
 from console_site import listens
-from nacos_clients import nacos_port
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.nacos_clients import nacos_port
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern
 import ssgovern.blocking

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from callees import HttpCallee
-from forked import run_forked
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess, free_port
-from proxies import Site, get
-from waiting import wait_until
+from support.callees import HttpCallee
+from support.forked import run_forked
+from support.processes import NodeProcess, free_port
+from support.proxies import Site, get
+from support.waiting import wait_until
 
 import ssgovern.blocking
 

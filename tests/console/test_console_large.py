@@ -15,8 +15,8 @@ import httpx
 import pytest
 from console_site import listens
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern import Instance

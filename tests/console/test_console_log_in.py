@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 from console_site import listens
-from forked import run_forked
 from playwright.sync_api import Browser, Locator, Page, expect
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.forked import run_forked
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern import Instance, PermissionDeniedError, UnauthenticatedError

@@ -14,10 +14,10 @@ from typing import Any
 
 import httpx
 import pytest
-from forked import run_forked
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.forked import run_forked
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern
 import ssgovern.blocking

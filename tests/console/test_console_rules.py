@@ -9,11 +9,11 @@ from contextlib import ExitStack
 
 import httpx
 import pytest
-from callees import HttpCallee, publish_rules
 from console_site import listens
 from playwright.sync_api import Browser, Page, expect
+from support.callees import HttpCallee, publish_rules
+from support.waiting import wait_until
 from test_console_log_in import CONTRAST, Guarded
-from waiting import wait_until
 
 import ssgovern.blocking
 import ssgovern.httpx

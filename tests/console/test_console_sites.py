@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 import httpx
 import pytest
-from forked import ForkedCommand, run_forked
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess
-from telemetry import CollectorProcess
+from support.forked import ForkedCommand, run_forked
+from support.processes import NodeProcess
+from support.telemetry import CollectorProcess
+from support.waiting import wait_until
 from test_console_log_in import READER, Guarded, enter
-from waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern.capabilities.sites import status

@@ -10,10 +10,10 @@ from pathlib import Path
 import httpx
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess, free_port
-from telemetry import calls, now_ms, post_report, report
-from telemetry_traffic import TRACE_ID, company, shop
-from waiting import wait_until
+from support.processes import NodeProcess, free_port
+from support.telemetry import calls, now_ms, post_report, report
+from support.telemetry_traffic import TRACE_ID, company, shop
+from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern import Instance

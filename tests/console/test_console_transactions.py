@@ -12,11 +12,11 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from forked import run_forked
 from playwright.sync_api import Browser, Page, expect
-from processes import NodeProcess
+from support.forked import run_forked
+from support.processes import NodeProcess
+from support.transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, working
 from test_console_log_in import ADMIN, Guarded, enter
-from transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, working
 
 import ssgovern
 from ssgovern.errors import RevisionConflictError

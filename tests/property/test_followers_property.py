@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from builders import BILLING, ORDERS, instance
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -13,8 +12,9 @@ from hypothesis.stateful import (
     rule,
     run_state_machine_as_test,
 )
-from marks import sampled
-from node_cores import Answer, Follower, Rig, Wire
+from support.builders import BILLING, ORDERS, instance
+from support.marks import sampled
+from support.node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.registry.sessions import ServerSession

@@ -6,8 +6,8 @@ import asyncio
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
-from web import Site, in_loop
+from support.marks import sampled
+from support.web import Site, in_loop
 
 from ssgovern.api.http.port.server import Bounds, HttpServer
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
-from marks import sampled
+from support.marks import sampled
 
 from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import re2
-from call_cores import Ruled
+from support.call_cores import Ruled
 
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import covers, is_impossible

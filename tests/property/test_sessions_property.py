@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from builders import session_of
 from hypothesis import given
 from hypothesis import strategies as st
+from support.builders import session_of
 
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from builders import (
+from hypothesis import given
+from hypothesis import strategies as st
+from support.builders import (
     BILLING,
     ORDERS,
     deregistered,
@@ -13,8 +15,6 @@ from builders import (
     registered,
     updated,
 )
-from hypothesis import given
-from hypothesis import strategies as st
 
 from ssgovern import limits
 from ssgovern.model import ServiceKey, ShardId

@@ -6,7 +6,7 @@ import random
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
+from support.marks import sampled
 
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition

@@ -17,9 +17,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from builders import instance, session_of
-from node_cores import Follower, RetryEnds, Rig, Wire
-from scenes import Stage, check, play, scenarios
+from support.builders import instance, session_of
+from support.node_cores import Follower, RetryEnds, Rig, Wire
+from support.scenes import Stage, check, play, scenarios
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Pattern, ServiceKey, SessionId, shard_of

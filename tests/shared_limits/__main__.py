@@ -9,7 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from clusters import Cluster
+from support.clusters import Cluster
 
 from shared_limits.real import real
 from shared_limits.simulated import simulated

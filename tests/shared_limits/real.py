@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import NamedTuple
 
-from clusters import Cluster, is_whole, until_status
-from processes import NodeProcess
+from support.clusters import Cluster, is_whole, until_status
+from support.processes import NodeProcess
 
 from shared_limits import instance
 from shared_limits.trace import Trace

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from peers import Post, identity_of
+from support.peers import Post, identity_of
 
 from ssgovern.model import NodeId
 from ssgovern.sim.world.process import Process

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from simulated_nodes import ADDRESSES, run_node
+from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern import Refused, Step

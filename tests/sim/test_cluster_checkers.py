@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from types import SimpleNamespace
 
 import pytest
-from builders import sole_primary
+from support.builders import sole_primary
 
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.node import Node

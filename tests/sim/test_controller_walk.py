@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from marks import sampled
 from seed_search import SeedSearch
+from support.marks import sampled
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
 from ssgovern.sim.cores.controller_walk import WALKS

@@ -7,10 +7,10 @@ import logging
 from typing import Any
 
 import pytest
-from builders import secret_of, session_of
 from linked_nodes import ONE, PORT, TWO, Nodes
-from peers import ASK, SECRET, TELL, identity_of
 from sim_actors import Line
+from support.builders import secret_of, session_of
+from support.peers import ASK, SECRET, TELL, identity_of
 
 from ssgovern.errors import ErrorCode, FencedError, PeerRefusedError
 from ssgovern.model import NodeId

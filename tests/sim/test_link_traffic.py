@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from linked_nodes import ONE, PORT, TWO, Nodes
-from marks import sampled
-from peers import ASK, TELL, Answering
+from support.marks import sampled
+from support.peers import ASK, TELL, Answering
 
 from ssgovern import limits
 from ssgovern.errors import OverloadedError

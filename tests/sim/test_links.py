@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import pytest
 from linked_nodes import ONE, PORT, THREE, TWO, Nodes
-from marks import slow
-from peers import ASK, TELL, Post, identity_of
+from support.marks import slow
+from support.peers import ASK, TELL, Post, identity_of
 
 from ssgovern import limits
 from ssgovern.errors import (

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import cast
 
 import pytest
-from builders import session_of
-from marks import slow
+from support.builders import session_of
+from support.marks import slow
 
 from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import connect

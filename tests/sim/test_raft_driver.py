@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from marks import sampled
 from seed_search import SeedSearch
 from subprocesses import subprocess_outputs
+from support.marks import sampled
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.model import NodeId

@@ -10,8 +10,8 @@ from contextlib import suppress
 from functools import partial
 
 import pytest
-from seata_clients import DATABASE, Client, Order, connected, obey
-from simulated_nodes import run_node
+from support.seata_clients import DATABASE, Client, Order, connected, obey
+from support.simulated_nodes import run_node
 
 from ssgovern.capabilities.seata import wire
 from ssgovern.capabilities.seata.settings import SeataSettings

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import httpx
 import pytest
-from clusters import is_whole, until_status
 from soak_stage import TELEMETRY_BYTES, Stage, Usage
 from soak_work import AWAY, Work
+from support.clusters import is_whole, until_status
 
 SECONDS = 60 * float(os.environ.get("MINUTES", "70"))
 WARM_UP_S = 40 * 60

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import psutil
-from certificates import Papers
-from clusters import Cluster
-from processes import free_port
-from proxies import Command
+from support.certificates import Papers
+from support.clusters import Cluster
+from support.processes import free_port
+from support.proxies import Command
 
 import ssgovern
 from ssgovern.cli.exits import EXIT_UNREACHABLE

@@ -15,11 +15,11 @@ import dns.asyncquery
 import dns.exception
 import dns.message
 import httpx
-import seata_clients
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from kazoo.handlers.threading import KazooTimeoutError
 from soak_stage import Stage
+from support import seata_clients
 
 import ssgovern
 from ssgovern.runtime.tasks import cancelled

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from processes import NodeProcess
+from support.processes import NodeProcess
 
 import ssgovern
 

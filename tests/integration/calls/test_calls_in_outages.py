@@ -14,10 +14,10 @@ from typing import Any
 
 import httpx
 import pytest
-from call_cores import text_of
-from callees import FACES, Face, HttpCallee, RpcCallee, publish_rules
-from processes import free_port
-from waiting import wait_until
+from support.call_cores import text_of
+from support.callees import FACES, Face, HttpCallee, RpcCallee, publish_rules
+from support.processes import free_port
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry

@@ -17,11 +17,11 @@ from typing import Any
 
 import grpc
 import pytest
-from callees import FACES, HttpCallee, RpcCallee, Scene, publish_rules
-from certificates import Papers, node_certificate
-from processes import free_port
-from transacting import XID
-from waiting import wait_until
+from support.callees import FACES, HttpCallee, RpcCallee, Scene, publish_rules
+from support.certificates import Papers, node_certificate
+from support.processes import free_port
+from support.transacting import XID
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.rules.hooks.rpc import blocking_channel

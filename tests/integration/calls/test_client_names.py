@@ -6,8 +6,8 @@ import os
 import subprocess
 import sys
 
-from processes import NodeProcess
-from waiting import wait_until
+from support.processes import NodeProcess
+from support.waiting import wait_until
 
 from ssgovern.blocking import Registry
 

@@ -14,7 +14,6 @@ import requests_mock
 import responses
 import respx
 import vcr
-from callees import FACES, Scene
 from opentelemetry.instrumentation.aiohttp_client import AioHttpClientInstrumentor
 from opentelemetry.instrumentation.grpc import GrpcAioInstrumentorClient, GrpcInstrumentorClient
 from opentelemetry.instrumentation.httpx import HTTPX2ClientInstrumentor, HTTPXClientInstrumentor
@@ -23,7 +22,8 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import SpanKind
-from waiting import wait_until
+from support.callees import FACES, Scene
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.rules.sdk.call import FAIR_ATTEMPT_S

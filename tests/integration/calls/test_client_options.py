@@ -15,12 +15,12 @@ import grpc
 import httpx
 import pytest
 import requests
-from callees import FACES, HttpCallee, Scene
-from certificates import Papers, node_certificate
-from processes import free_port
 from requests.adapters import BaseAdapter, HTTPAdapter
+from support.callees import FACES, HttpCallee, Scene
+from support.certificates import Papers, node_certificate
+from support.processes import free_port
+from support.waiting import wait_until
 from urllib3.util import Retry
-from waiting import wait_until
 
 import ssgovern
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 from kazoo.client import KazooClient
-from processes import NodeProcess, free_port
+from support.processes import NodeProcess, free_port
 
 import ssgovern
 from ssgovern.capabilities.configuration.commands.config import config

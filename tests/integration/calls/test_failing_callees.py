@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 from aiohttp import ClientSession
-from callees import publish_rules
-from processes import NodeProcess, free_port
 from requests import Session
-from waiting import until
+from support.callees import publish_rules
+from support.processes import NodeProcess, free_port
+from support.waiting import until
 
 import ssgovern
 

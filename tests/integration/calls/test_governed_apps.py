@@ -14,10 +14,10 @@ from unittest import mock
 
 import flask
 import pytest
-from callees import publish_rules
 from fastapi import Depends, FastAPI
 from fastapi.testclient import TestClient
-from waiting import wait_until
+from support.callees import publish_rules
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies

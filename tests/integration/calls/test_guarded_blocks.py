@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from call_cores import text_of
-from callees import publish_rules
-from processes import NodeProcess, free_port
-from waiting import until, wait_until
+from support.call_cores import text_of
+from support.callees import publish_rules
+from support.processes import NodeProcess, free_port
+from support.waiting import until, wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry

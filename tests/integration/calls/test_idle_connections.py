@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import ExitStack, closing
 
-from callees import FACES, HttpCallee, RpcCallee, publish_rules
+from support.callees import FACES, HttpCallee, RpcCallee, publish_rules
 
 import ssgovern
 

@@ -9,8 +9,8 @@ import uuid
 from pathlib import Path
 
 import pytest
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry

@@ -8,10 +8,10 @@ from typing import Any
 
 import grpc
 import pytest
-from callees import HttpCallee, publish_rules
-from compiled_rules import Proxied, instance_of
-from envoys import running_envoy
-from processes import NodeProcess
+from support.callees import HttpCallee, publish_rules
+from support.compiled_rules import Proxied, instance_of
+from support.envoys import running_envoy
+from support.processes import NodeProcess
 
 import ssgovern
 from ssgovern.capabilities.proxy.limiting import SharedLimitService

@@ -7,8 +7,8 @@ import subprocess
 import sys
 
 import pytest
-from callees import HttpCallee, publish_rules
-from processes import NodeProcess
+from support.callees import HttpCallee, publish_rules
+from support.processes import NodeProcess
 
 from ssgovern.blocking import Registry
 

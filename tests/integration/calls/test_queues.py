@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from callees import HttpCallee
-from processes import NodeProcess
-from waiting import wait_until
+from support.callees import HttpCallee
+from support.processes import NodeProcess
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from callees import publish_rules
 from click.testing import CliRunner
-from processes import NodeProcess
+from support.callees import publish_rules
+from support.processes import NodeProcess
 
 import ssgovern
 from ssgovern.capabilities.rules.commands.rules import rules

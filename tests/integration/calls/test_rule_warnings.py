@@ -9,7 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 from click.testing import CliRunner, Result
-from processes import NodeProcess, free_port
+from support.processes import NodeProcess, free_port
 
 import ssgovern
 from ssgovern.capabilities.rules.commands.rules import rules

@@ -18,14 +18,14 @@ import flask
 import grpc
 import httpx
 import pytest
-from callees import HttpCallee, publish_rules
 from fastapi import APIRouter, BackgroundTasks, FastAPI, WebSocket, WebSocketDisconnect
 from fastapi.responses import StreamingResponse
 from starlette.applications import Starlette
 from starlette.responses import Response
 from starlette.routing import Mount, Route
-from transacting import XID
-from waiting import until, wait_until
+from support.callees import HttpCallee, publish_rules
+from support.transacting import XID
+from support.waiting import until, wait_until
 
 import ssgovern
 from ssgovern.capabilities.rules.sdk.governor import governor_of

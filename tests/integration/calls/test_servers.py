@@ -16,9 +16,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
-from callees import HttpCallee
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.callees import HttpCallee
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.client.registering.handover import HANDOVER_MS

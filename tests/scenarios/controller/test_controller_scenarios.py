@@ -16,7 +16,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from scenes import Stage, check, scenarios
+from support.scenes import Stage, check, scenarios
 
 from ssgovern.controller.codec import decode_record, encode_record
 from ssgovern.controller.controller import Controller

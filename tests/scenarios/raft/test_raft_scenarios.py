@@ -16,8 +16,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from raft_group import Group
-from scenes import Stage, check, scenarios
+from support.raft_group import Group
+from support.scenes import Stage, check, scenarios
 
 from ssgovern.model import NodeId
 from ssgovern.raft import Raft, Refusal, describe

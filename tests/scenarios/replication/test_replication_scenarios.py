@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import pytest
-from scenes import Stage, check, scenarios
+from support.scenes import Stage, check, scenarios
 
 from ssgovern.model import NodeId
 from ssgovern.replication.messages import (

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from functools import partial
 
 import pytest
-from clusters import is_whole, until_status
-from simulated_nodes import run_node
+from support.clusters import is_whole, until_status
+from support.simulated_nodes import run_node
 
 import ssgovern
 from ssgovern.sim.cluster.few_shards import few_shards

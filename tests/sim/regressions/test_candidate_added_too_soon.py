@@ -6,8 +6,8 @@ import asyncio
 from functools import partial
 
 import pytest
-from clusters import is_whole, until_status
-from simulated_nodes import ADDRESSES, run_node
+from support.clusters import is_whole, until_status
+from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern.node.membership.data_loss import DataLoss

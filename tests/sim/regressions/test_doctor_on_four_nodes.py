@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 
 import pytest
-from clusters import is_whole, until_status
-from simulated_nodes import ADDRESSES, run_node
+from support.clusters import is_whole, until_status
+from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern.capabilities.registry import doctor

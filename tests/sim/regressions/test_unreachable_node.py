@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from functools import partial
 
 import pytest
-from clusters import is_whole
-from simulated_nodes import ADDRESSES, run_node
+from support.clusters import is_whole
+from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern.client.values import ClusterStatus

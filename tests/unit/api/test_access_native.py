@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from builders import ORDERS
 from google.protobuf.message import Message
-from nodes import (
+from support.builders import ORDERS
+from support.nodes import (
     ClosedByNodeError,
     Raw,
     RefusedError,

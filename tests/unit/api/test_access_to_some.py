@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from access_site import HASH, SECRET
-from nodes import Raw, RefusedError, Stage, config_of, run_world, serving, simulate
-from waiting import until
+from support.access_site import HASH, SECRET
+from support.nodes import Raw, RefusedError, Stage, config_of, run_world, serving, simulate
+from support.waiting import until
 
 import ssgovern
 from ssgovern.controller.access import AccessState, Grant, Role, Token, User

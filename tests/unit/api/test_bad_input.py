@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 import pytest
-from builders import BILLING, ORDERS, instance, secret_of, session_of
 from google.protobuf.message import Message
-from nodes import Body, ClosedByNodeError, Raw, RefusedError, Stage, for_real, simulate
+from support.builders import BILLING, ORDERS, instance, secret_of, session_of
+from support.nodes import Body, ClosedByNodeError, Raw, RefusedError, Stage, for_real, simulate
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode

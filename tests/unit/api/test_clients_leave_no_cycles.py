@@ -9,12 +9,11 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import httpx
-import nacos_clients
 import pytest
-import seata_clients
-from foreign import Served
 from kazoo.client import KazooClient
-from processes import free_port
+from support import nacos_clients, seata_clients
+from support.foreign import Served
+from support.processes import free_port
 
 from ssgovern.capabilities.nacos.grpc import holdings
 

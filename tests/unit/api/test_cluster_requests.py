@@ -6,9 +6,9 @@ import asyncio
 from typing import Any
 
 import pytest
-from builders import BILLING, ORDERS, secret_of, session_of
-from logless_nodes import Lites, simulate_lites
-from nodes import Raw, RefusedError, Stage, simulate
+from support.builders import BILLING, ORDERS, secret_of, session_of
+from support.logless_nodes import Lites, simulate_lites
+from support.nodes import Raw, RefusedError, Stage, simulate
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode, NotFoundError, Retry, UnavailableError

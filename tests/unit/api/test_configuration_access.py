@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from nodes import RefusedError, Stage, config_of, run_world, serving
+from support.nodes import RefusedError, Stage, config_of, run_world, serving
 from test_access_native import command, new_token, set_up
 
 import ssgovern

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from nodes import Stage, config_of, run_world, serving
+from support.nodes import Stage, config_of, run_world, serving
 from test_access_native import Raw, command, new_token, set_up
 
 import ssgovern

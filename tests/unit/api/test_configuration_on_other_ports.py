@@ -6,8 +6,8 @@ from pathlib import Path
 
 import httpx
 import pytest
-from foreign import Served, with_protocols
-from nacos_clients import nacos_port
+from support.foreign import Served, with_protocols
+from support.nacos_clients import nacos_port
 
 from ssgovern.capabilities.configuration import limits
 from ssgovern.wire.pb import native_pb2

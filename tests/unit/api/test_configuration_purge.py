@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 
 import pytest
-from access_site import Guarded, bearer
-from config_commands import Command, with_commands
-from node_cores import Places
-from nodes import Stage, config_of, run_world, serving
+from support.access_site import Guarded, bearer
+from support.config_commands import Command, with_commands
+from support.node_cores import Places
+from support.nodes import Stage, config_of, run_world, serving
 from test_access_native import command, new_token, set_up
 
 import ssgovern

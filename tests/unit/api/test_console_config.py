@@ -12,9 +12,9 @@ from typing import Any
 
 import httpx
 import pytest
-from access_site import Guarded, bearer
-from streams import serving
-from web import in_loop
+from support.access_site import Guarded, bearer
+from support.streams import serving
+from support.web import in_loop
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp

@@ -10,7 +10,7 @@ from base64 import b64encode
 from typing import Any
 
 import pytest
-from access_site import Guarded, bearer
+from support.access_site import Guarded, bearer
 from test_console_config import reviewed, send
 
 from ssgovern import limits

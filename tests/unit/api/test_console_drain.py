@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import httpx
-from foreign import Served, with_protocols
-from processes import free_port
-from web import Site, in_loop
+from support.foreign import Served, with_protocols
+from support.processes import free_port
+from support.web import Site, in_loop
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from access_site import Guarded, bearer
+from support.access_site import Guarded, bearer
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.error_texts import fault

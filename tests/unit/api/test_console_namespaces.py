@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
+from support.web import Site
 from test_http_console import HTML, ask
-from web import Site
 
 from ssgovern.api.http.console.connecting import NodePorts
 from ssgovern.api.http.console.menu import menu_of

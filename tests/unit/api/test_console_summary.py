@@ -6,8 +6,8 @@ import asyncio
 from typing import Any, cast
 
 import pytest
-from builders import BILLING, ORDERS
-from web import FarNodes, Site, in_loop
+from support.builders import BILLING, ORDERS
+from support.web import FarNodes, Site, in_loop
 
 from ssgovern import limits
 from ssgovern.api.cluster_client import ClusterClient

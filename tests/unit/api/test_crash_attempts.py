@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 import pytest
-from builders import ORDERS, instance
 from google.protobuf.message import Message
-from nodes import RefusedError, Stage, simulate
+from support.builders import ORDERS, instance
+from support.nodes import RefusedError, Stage, simulate
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode

@@ -6,12 +6,12 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from access_site import Guarded, bearer
-from builders import ORDERS
-from nodes import ClosedByNodeError, RefusedError, Stage, for_real
-from streams import SERVICE, serving
+from support.access_site import Guarded, bearer
+from support.builders import ORDERS
+from support.nodes import ClosedByNodeError, RefusedError, Stage, for_real
+from support.streams import SERVICE, serving
+from support.web import in_loop
 from test_access_native import new_token, set_up, who
-from web import in_loop
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode

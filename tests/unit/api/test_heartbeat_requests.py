@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from nodes import Raw, Stage, simulate
-from waiting import now
+from support.nodes import Raw, Stage, simulate
+from support.waiting import now
 
 from ssgovern.errors import ErrorCode
 from ssgovern.wire.frames import HEARTBEAT_PUSH, Kind, MessageType, encode_frame

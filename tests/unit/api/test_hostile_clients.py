@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from builders import ORDERS, instance
 from google.protobuf.message import Message
-from nodes import RefusedError, Stage, for_real, simulate
+from support.builders import ORDERS, instance
+from support.nodes import RefusedError, Stage, for_real, simulate
 
 from ssgovern import limits
 from ssgovern.api.native.connection import NativeConnection

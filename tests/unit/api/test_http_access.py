@@ -7,8 +7,8 @@ from html import unescape
 from urllib.parse import urlencode
 
 import pytest
-from access_site import BODY, HASH, ORDERS, ROLES, SECRET, Guarded, PlainPasswords, bearer
-from web import Site
+from support.access_site import BODY, HASH, ORDERS, ROLES, SECRET, Guarded, PlainPasswords, bearer
+from support.web import Site
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console

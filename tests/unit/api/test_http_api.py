@@ -12,9 +12,9 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from builders import ORDERS
-from node_cores import Rig
-from web import FarNodes, Site
+from support.builders import ORDERS
+from support.node_cores import Rig
+from support.web import FarNodes, Site
 
 from ssgovern import limits
 from ssgovern.api.http import bodies

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import httpx
 import pytest
-from access_site import BODY, HASH, ORDERS, Guarded, bearer
+from support.access_site import BODY, HASH, ORDERS, Guarded, bearer
 
 from ssgovern import limits
 from ssgovern.api.http.port.auth import CSRF_HEADER

@@ -7,7 +7,7 @@ import gc
 import weakref
 
 import uvloop
-from waiting import until
+from support.waiting import until
 
 from ssgovern.api.http.listening import left
 from ssgovern.api.http.port.server import HttpServer

@@ -7,9 +7,9 @@ import json
 from typing import Any
 
 import pytest
-from streams import serving
-from waiting import until
-from web import Site, in_loop
+from support.streams import serving
+from support.waiting import until
+from support.web import Site, in_loop
 
 from ssgovern.capabilities.configuration import limits
 from ssgovern.client.values import Change

@@ -7,9 +7,9 @@ from typing import Any
 
 import httpx
 import pytest
-from access_site import Guarded, bearer
-from streams import serving
-from web import Site, in_loop
+from support.access_site import Guarded, bearer
+from support.streams import serving
+from support.web import Site, in_loop
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import limits as config_limits

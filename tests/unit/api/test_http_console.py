@@ -12,12 +12,12 @@ from unittest.mock import Mock, PropertyMock, patch
 
 import httpx
 import pytest
-from builders import ORDERS
-from node_cores import Answer, Wire
-from nodes import Stage, for_real
-from processes import free_port
 from starlette.types import Message
-from web import Site
+from support.builders import ORDERS
+from support.node_cores import Answer, Wire
+from support.nodes import Stage, for_real
+from support.processes import free_port
+from support.web import Site
 
 from ssgovern import limits
 from ssgovern.api.http.console import live, views

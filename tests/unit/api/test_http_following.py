@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 import pytest
-from builders import ORDERS
-from streams import Port, serving
-from waiting import until
-from web import FarNodes, Site, in_loop
+from support.builders import ORDERS
+from support.streams import Port, serving
+from support.waiting import until
+from support.web import FarNodes, Site, in_loop
 
 from ssgovern import limits
 from ssgovern.api.http import bodies

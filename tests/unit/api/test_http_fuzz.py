@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from generated_requests import DOCUMENT, GeneratedRequest, requests_for
-from web import Site
+from support.web import Site
 
 from ssgovern.api.http.bodies import Problem
 from ssgovern.api.http.operation import Operation

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import pytest
-from builders import ORDERS
-from waiting import until
-from web import FarNodes, Site, in_loop
+from support.builders import ORDERS
+from support.waiting import until
+from support.web import FarNodes, Site, in_loop
 
 from ssgovern import limits
 from ssgovern.api.http.port.connection_limits import ConnectionTable

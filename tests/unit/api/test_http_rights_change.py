@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable
 
 import httpx
 import pytest
-from access_site import HASH, Guarded, bearer
-from builders import BILLING, ORDERS
-from streams import SERVICE, Events, Port, serving
-from waiting import until
-from web import in_loop
+from support.access_site import HASH, Guarded, bearer
+from support.builders import BILLING, ORDERS
+from support.streams import SERVICE, Events, Port, serving
+from support.waiting import until
+from support.web import in_loop
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp

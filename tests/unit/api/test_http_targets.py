@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from builders import ORDERS
-from web import Site
+from support.builders import ORDERS
+from support.web import Site
 
 from ssgovern import limits
 from ssgovern.model import shard_of

@@ -7,10 +7,10 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from builders import ORDERS
-from streams import SERVICE, Port, serving
-from waiting import until
-from web import Site, in_loop
+from support.builders import ORDERS
+from support.streams import SERVICE, Port, serving
+from support.waiting import until
+from support.web import Site, in_loop
 
 from ssgovern import limits
 from ssgovern.client.values import Change

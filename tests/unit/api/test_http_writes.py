@@ -9,9 +9,9 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from builders import ORDERS
-from node_cores import Answer, Wire
-from web import Site
+from support.builders import ORDERS
+from support.node_cores import Answer, Wire
+from support.web import Site
 
 from ssgovern import limits
 from ssgovern.api.http import bodies

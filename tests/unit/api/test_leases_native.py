@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from builders import ORDERS, instance, secret_of, session_of
-from logless_nodes import Lites, simulate_lites
-from nodes import RefusedError, Stage, simulate
+from support.builders import ORDERS, instance, secret_of, session_of
+from support.logless_nodes import Lites, simulate_lites
+from support.nodes import RefusedError, Stage, simulate
 
 from ssgovern.errors import ErrorCode
 from ssgovern.wire.codec import key_to_wire

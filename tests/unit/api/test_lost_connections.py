@@ -6,8 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from nodes import Raw, Stage, for_real, simulate
-from waiting import until
+from support.nodes import Raw, Stage, for_real, simulate
+from support.waiting import until
 
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.errors import OverloadedError

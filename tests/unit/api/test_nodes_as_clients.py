@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from access_site import HASH, SECRET
-from nodes import RefusedError, Stage, simulate
+from support.access_site import HASH, SECRET
+from support.nodes import RefusedError, Stage, simulate
 
 from ssgovern.controller.access import AccessState, Token
 from ssgovern.errors import ErrorCode

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from builders import BILLING, ORDERS, session_of
-from nodes import Raw, RefusedError, Stage, for_real, simulate
+from support.builders import BILLING, ORDERS, session_of
+from support.nodes import Raw, RefusedError, Stage, for_real, simulate
 
 import ssgovern
 from ssgovern import limits

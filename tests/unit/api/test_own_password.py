@@ -6,7 +6,7 @@ from typing import Any
 
 import httpx
 import pytest
-from access_site import Guarded, bearer
+from support.access_site import Guarded, bearer
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import cast
 
-from nodes import run_world
+from support.nodes import run_world
 
 from ssgovern import limits
 from ssgovern.api.read_queue import ReadQueue

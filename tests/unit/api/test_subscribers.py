@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import sys
 
-from builders import ORDERS
-from nodes import Stage, simulate
+from support.builders import ORDERS
+from support.nodes import Stage, simulate
 
 import ssgovern
 from ssgovern.errors import ErrorCode

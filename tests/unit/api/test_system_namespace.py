@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from access_site import Guarded, bearer
-from foreign import GUARDED, Served
-from nacos_clients import with_nacos
-from nodes import RefusedError, config_of, run_world, serving
+from support.access_site import Guarded, bearer
+from support.foreign import GUARDED, Served
+from support.nacos_clients import with_nacos
+from support.nodes import RefusedError, config_of, run_world, serving
 from test_access_native import command, new_token, set_up, who
 
 import ssgovern

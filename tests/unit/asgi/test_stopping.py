@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 import uvloop
-from waiting import until
+from support.waiting import until
 
 from ssgovern.asgi.stopping import Stopping
 

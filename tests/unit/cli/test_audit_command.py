@@ -10,8 +10,8 @@ from pathlib import Path
 import httpx
 import pytest
 from click.testing import CliRunner, Result
-from nodes import Stage, for_real
-from processes import free_port
+from support.nodes import Stage, for_real
+from support.processes import free_port
 
 import ssgovern
 from ssgovern import limits

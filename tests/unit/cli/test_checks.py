@@ -6,8 +6,8 @@ import asyncio
 
 import click
 import pytest
-from processes import free_port
-from waiting import until
+from support.processes import free_port
+from support.waiting import until
 
 from ssgovern.cli.run.checks import CheckSchedule, HttpCheck, Readiness, follow, parse_check
 

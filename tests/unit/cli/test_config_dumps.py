@@ -7,9 +7,9 @@ import io
 from pathlib import Path
 
 import pytest
-from config_commands import Command, with_commands
 from hypothesis import given
 from hypothesis import strategies as st
+from support.config_commands import Command, with_commands
 
 import ssgovern
 from ssgovern.capabilities.configuration.content.dumps import Dump

@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 import jinja2
 import pytest
-from config_commands import Command, with_commands
-from nodes import config_of, run_world, serving
+from support.config_commands import Command, with_commands
+from support.nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, write_file

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
-from config_commands import Command, with_commands
-from web import Site
+from support.config_commands import Command, with_commands
+from support.web import Site
 
 from ssgovern import Audience, Configuration
 from ssgovern.api.http.console.console import Console

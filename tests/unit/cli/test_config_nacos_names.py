@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from config_commands import Command, with_commands
+from support.config_commands import Command, with_commands
 
 import ssgovern
 from ssgovern.capabilities.configuration.commands.output import print_published

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from config_commands import Command, with_commands
+from support.config_commands import Command, with_commands
 
 from ssgovern import Configuration
 from ssgovern.capabilities.configuration import limits

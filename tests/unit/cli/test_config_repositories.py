@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 import pytest
-from config_commands import Command, with_commands
+from support.config_commands import Command, with_commands
 
 from ssgovern import Configuration
 from ssgovern.capabilities.configuration.content.spring_files import spring_documents

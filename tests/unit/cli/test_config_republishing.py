@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 
 import pytest
-from config_commands import Command, with_commands
-from web import Site
+from support.config_commands import Command, with_commands
+from support.web import Site
 
 from ssgovern import Configuration
 from ssgovern.capabilities.configuration import limits

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 import pytest
-from nodes import config_of, run_world, serving
+from support.nodes import config_of, run_world, serving
 
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings

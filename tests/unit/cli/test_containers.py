@@ -1,6 +1,6 @@
 """The image, Compose files and manifests match the command, its settings and each other.
 
-No container runs here; `tests/integration/test_kubernetes.py` runs the pods' commands.
+No container runs here; `tests/integration/installation/test_kubernetes.py` runs the pods' commands.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 import click
 import pytest
 import yaml
-from pods import manifests
+from support.pods import manifests
 
 import ssgovern
 from ssgovern.capabilities.telemetry.child import is_wanted
@@ -101,7 +101,7 @@ def test_the_build_context_is_complete(tmp_path: Path) -> None:
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).symlink_to(ROOT / name)
     command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", "dist"]
-    # tests/integration/test_release.py compiles the hot path, which takes seconds.
+    # tests/integration/registry/test_release.py compiles the hot path, which takes seconds.
     pure = {**os.environ, "SS_GOVERN_PURE_PYTHON": "1"}
     done = subprocess.run(
         command, cwd=tmp_path, env=pure, capture_output=True, text=True, check=False

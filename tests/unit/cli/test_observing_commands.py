@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
-from nodes import Stage, for_real
+from support.nodes import Stage, for_real
 
 import ssgovern
 import ssgovern.blocking

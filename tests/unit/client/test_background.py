@@ -7,7 +7,7 @@ import logging
 
 import pytest
 from stage import Stage, connect, ids, key
-from waiting import now, until
+from support.waiting import now, until
 
 import ssgovern
 from ssgovern.errors import (

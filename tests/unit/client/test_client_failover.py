@@ -8,7 +8,7 @@ import pytest
 from fake_cluster import ClusterStage, Row, led_by
 from fake_node import FakeConnection
 from stage import instance
-from waiting import now, until
+from support.waiting import now, until
 
 from ssgovern.errors import (
     OutcomeUnknownError,

@@ -8,7 +8,7 @@ from itertools import groupby
 import pytest
 from fake_cluster import ClusterStage, Row, led_by
 from stage import Stage, connect, instance, key
-from waiting import now, until
+from support.waiting import now, until
 
 from ssgovern import Registration
 from ssgovern.errors import (

@@ -6,7 +6,7 @@ import logging
 from pathlib import Path
 
 import pytest
-from certificates import Papers, ca
+from support.certificates import Papers, ca
 
 import ssgovern
 from ssgovern.client.connecting.tls import FileDialler, dialler_of

@@ -7,9 +7,9 @@ from collections import Counter
 
 import pytest
 from fake_cluster import ClusterStage, Row, led_by
-from marks import sampled
 from stage import ids, instance, key
-from waiting import now, until
+from support.marks import sampled
+from support.waiting import now, until
 
 from ssgovern.errors import PermissionDeniedError, ShardMovedError
 from ssgovern.model import SHARDS, ServiceKey, shard_of

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from stage import Stage, connect, ids, instance, key, shape
-from waiting import until
+from support.waiting import until
 
 from ssgovern import ServiceKey
 from ssgovern.client.following.cache import Cache, CachedList, encode_list, parse_list

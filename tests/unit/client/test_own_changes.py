@@ -7,7 +7,7 @@ import math
 import pytest
 from fake_cluster import ClusterStage, led_by
 from stage import ids, key
-from waiting import now
+from support.waiting import now
 
 import ssgovern
 from ssgovern.model import NodeId

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from fake_cluster import ClusterStage, led_by
 from stage import Stage, connect, key
-from waiting import until
+from support.waiting import until
 
 from ssgovern.errors import OverloadedError
 from ssgovern.model.hosts import is_loopback

@@ -7,7 +7,7 @@ import inspect
 
 import pytest
 from stage import Stage, connect, key
-from waiting import until
+from support.waiting import until
 
 from ssgovern.client.registering.presence import Place, Presence
 from ssgovern.client.registry import Registry

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from fake_node import FakeNode
 from stage import ADDRESS, Stage, connect, ids, instance, key
-from waiting import now, until
+from support.waiting import now, until
 
 import ssgovern
 from ssgovern import Instance

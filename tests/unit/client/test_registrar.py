@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from builders import BILLING, ORDERS, secret_of
-from nodes import Stage, config_of, run_world, serving
+from support.builders import BILLING, ORDERS, secret_of
+from support.nodes import Stage, config_of, run_world, serving
 
 import ssgovern
 from ssgovern import limits

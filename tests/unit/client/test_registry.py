@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from stage import Stage, connect, ids, instance, key
-from waiting import now
+from support.waiting import now
 
 import ssgovern
 from ssgovern import Change, Instance, Status

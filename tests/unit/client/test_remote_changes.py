@@ -8,7 +8,7 @@ import gc
 import pytest
 from fake_cluster import ClusterStage
 from stage import instance, key
-from waiting import until
+from support.waiting import until
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.remote_changes import RemoteChanges

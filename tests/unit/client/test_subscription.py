@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 from fake_cluster import ClusterStage
-from marks import sampled
 from stage import ADDRESS, Stage, connect, ids, instance, key, shape
-from waiting import until
+from support.marks import sampled
+from support.waiting import until
 
 import ssgovern
 from ssgovern.errors import (

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
 from stage import ids, instance, key
+from support.marks import sampled
 
 from ssgovern.client.following.changes import ChangeQueue, MergedChange
 from ssgovern.client.following.view import GAP, ServiceView

@@ -10,8 +10,8 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple, cast
 
 import random_requests
-from builders import secret_of, session_of
 from google.protobuf.message import Message
+from support.builders import secret_of, session_of
 
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.offloader import Offloader

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from builders import secret_of, session_of
-from certificates import Papers
 from random_histories import SHARDS
+from support.builders import secret_of, session_of
+from support.certificates import Papers
 from test_socket_twins import PortNode, request, until
 
 from ssgovern import limits

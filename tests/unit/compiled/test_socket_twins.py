@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import pytest
 import uvloop
-from builders import ORDERS, secret_of, session_of
 from random_histories import SHARDS, HistoryNode
+from support.builders import ORDERS, secret_of, session_of
 
 from ssgovern import compiled, limits
 from ssgovern.api.native.connection import NativeConnection

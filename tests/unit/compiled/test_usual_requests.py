@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
-from nodes import Stage, for_real
+from support.nodes import Stage, for_real
 
 import ssgovern
 from ssgovern.controller.access import AccessState, Grant, Role, Token

@@ -6,7 +6,7 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from health_reports import DAY_MS, NOW_MS, sound
+from support.health_reports import DAY_MS, NOW_MS, sound
 
 from ssgovern.capabilities.backup.schedule import BackupSchedule
 from ssgovern.errors import DiskFullError, StorageFailedError, UnavailableError

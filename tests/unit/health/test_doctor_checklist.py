@@ -6,7 +6,7 @@ import logging
 from typing import Any
 
 import pytest
-from health_reports import DAY_MS, NOW_MS, sound
+from support.health_reports import DAY_MS, NOW_MS, sound
 
 from ssgovern.cli.doctor.reaching import Reached, check_reached, closed_ports
 from ssgovern.client.operating.administration import status_from_wire

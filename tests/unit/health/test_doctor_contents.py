@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from health_reports import DAY_MS, NOW_MS
+from support.health_reports import DAY_MS, NOW_MS
 
 from ssgovern.capabilities.rollouts import doctor as rollouts
 from ssgovern.capabilities.rollouts.bodies import RolloutList

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from health_reports import sound
+from support.health_reports import sound
 
 from ssgovern.errors import Cause
 from ssgovern.health.causes import with_causes

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from string import Formatter
 
 import pytest
-from health_reports import DAY_MS, NOW_MS, Reports, sound
+from support.health_reports import DAY_MS, NOW_MS, Reports, sound
 
 from ssgovern.health.findings import Health, rated
 from ssgovern.health.nodes import check_nodes

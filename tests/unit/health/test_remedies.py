@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from health_reports import sound
+from support.health_reports import sound
 
 from ssgovern.cli.doctor.reaching import Reached
 from ssgovern.errors import Cause, PeerRefusedError

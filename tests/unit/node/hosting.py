@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequen
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar, cast
 
-from builders import epoch_started, registered
-from nodes import run_world
+from support.builders import epoch_started, registered
+from support.nodes import run_world
 
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.rows import PlacementRow

@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from builders import epoch_started, registered
+from support.builders import epoch_started, registered
 
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.node.membership import identity as identities

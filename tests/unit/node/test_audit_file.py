@@ -8,7 +8,7 @@ import logging
 
 import pytest
 from google.protobuf.json_format import MessageToDict
-from waiting import until
+from support.waiting import until
 
 from ssgovern import limits
 from ssgovern.errors import NotFoundError

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from builders import ORDERS
-from node_cores import Rig
+from support.builders import ORDERS
+from support.node_cores import Rig
 
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb

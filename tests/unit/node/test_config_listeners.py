@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from nodes import config_of, run_world, serving
-from waiting import until
+from support.nodes import config_of, run_world, serving
+from support.waiting import until
 
 import ssgovern
 from ssgovern import Registry

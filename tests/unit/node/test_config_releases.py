@@ -6,8 +6,8 @@ import asyncio
 from typing import Any
 
 import pytest
-from nodes import config_of, run_world, serving
-from waiting import until
+from support.nodes import config_of, run_world, serving
+from support.waiting import until
 
 import ssgovern
 from ssgovern.capabilities.configuration import limits

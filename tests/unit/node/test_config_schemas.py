@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from logless_nodes import Lites, simulate_lites
-from nodes import config_of, run_world, serving
+from support.logless_nodes import Lites, simulate_lites
+from support.nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern.capabilities.configuration import limits as config_limits

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from nodes import config_of, run_world, serving
+from support.nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern.capabilities.configuration import limits

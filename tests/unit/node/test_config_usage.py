@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 import pytest
-from nodes import config_of, run_world, serving
+from support.nodes import config_of, run_world, serving
 from test_configuring import Settings, connect
 
 from ssgovern import Audience, Registry

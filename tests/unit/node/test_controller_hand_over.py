@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 from hosting import member
-from nodes import run_world
+from support.nodes import run_world
 
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.state import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from nodes import run_world
+from support.nodes import run_world
 
 from ssgovern import limits
 from ssgovern.controller.access import TOKEN_HASH_BYTES, AccessState, Grant, Role, Token

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 
 import pytest
-from nodes import run_world
+from support.nodes import run_world
 
 from ssgovern.controller.state import NodeRow
 from ssgovern.errors import ConfigError, CorruptionError

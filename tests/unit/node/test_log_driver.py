@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any, cast
 
 import pytest
-from builders import epoch_started, registered, sole_primary
+from support.builders import epoch_started, registered, sole_primary
 
 from ssgovern import limits
 from ssgovern.errors import (

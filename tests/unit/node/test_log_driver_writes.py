@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from hosting import ME, OTHER, SHARD, Asked, FakeWal, settle
-from nodes import run_world
+from support.nodes import run_world
 
 from ssgovern import limits
 from ssgovern.errors import DiskFullError

@@ -9,13 +9,13 @@ import sys
 from typing import Any, NoReturn
 
 import pytest
-from builders import ORDERS
-from nodes import Stage, config_of, simulate
 from prometheus_client.openmetrics.parser import (
     text_string_to_metric_families as parse_openmetrics,
 )
 from prometheus_client.parser import text_string_to_metric_families as parse
 from prometheus_client.samples import Sample
+from support.builders import ORDERS
+from support.nodes import Stage, config_of, simulate
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registry import Registry

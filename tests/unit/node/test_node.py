@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from builders import BILLING
-from nodes import RefusedError, config_of, run_world, serving
+from support.builders import BILLING
+from support.nodes import RefusedError, config_of, run_world, serving
 
 from ssgovern.errors import ErrorCode
 from ssgovern.model import SHARDS

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from certificates import HERE, Papers, ca, client_certificate, node_certificate, now
+from support.certificates import HERE, Papers, ca, client_certificate, node_certificate, now
 
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.node.config.keys import TlsConfig

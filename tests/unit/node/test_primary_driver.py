@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
-from builders import registered
 from hosting import (
     ME,
     OTHER,
@@ -19,7 +18,8 @@ from hosting import (
     settle,
     simulate,
 )
-from nodes import run_world
+from support.builders import registered
+from support.nodes import run_world
 
 from ssgovern import limits
 from ssgovern.errors import FencedError, SsGovernError

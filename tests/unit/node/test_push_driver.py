@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from typing import Any, cast
 
 import pytest
-from builders import ORDERS, instance
-from node_cores import Answer, Follower, Rig, Wire
-from nodes import run_world
+from support.builders import ORDERS, instance
+from support.node_cores import Answer, Follower, Rig, Wire
+from support.nodes import run_world
 
 from ssgovern import limits
 from ssgovern.api.native.server import NativeServer

@@ -7,8 +7,8 @@ import random
 from collections.abc import Awaitable, Callable
 
 import pytest
-from marks import slow
 from stopped import CrashError, run
+from support.marks import slow
 
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import NodeId

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from foreign import Served, with_protocols
+from support.foreign import Served, with_protocols
 
 from ssgovern.node.config.topology import Address
 from ssgovern.node.lifecycle import Lifecycle

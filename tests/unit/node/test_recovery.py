@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from builders import registered
+from support.builders import registered
 
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId

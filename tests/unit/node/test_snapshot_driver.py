@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from typing import cast
 
 import pytest
-from builders import epoch_started, registered
 from hosting import ME, THIRD, Hosting, row, settle, simulate, state_with
 from hosting import SHARD as FIRST
 from stopped import DATA, OTHER, SHARD, StoppedMachine, entries, run, start_of
+from support.builders import epoch_started, registered
 
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId

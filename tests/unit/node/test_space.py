@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from nodes import run_world
+from support.nodes import run_world
 
 from ssgovern.errors import DiskFullError
 from ssgovern.node.space import when_it_fits

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from raft_group import CLUSTER, Group
+from support.raft_group import CLUSTER, Group
 
 from ssgovern.model import NodeId
 from ssgovern.raft import (

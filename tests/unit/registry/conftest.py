@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from builders import Shard
+from support.builders import Shard
 
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from builders import ORDERS, Shard, deregistered, ended, registered, updated
+from support.builders import ORDERS, Shard, deregistered, ended, registered, updated
 
 from ssgovern.errors import NotFoundError
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks, restore

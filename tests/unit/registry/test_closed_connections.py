@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
-from builders import session_of
+from support.builders import session_of
 
 from ssgovern.errors import SsGovernError
 from ssgovern.registry.protection import Protection, ProtectionPolicy

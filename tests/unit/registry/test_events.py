@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from builders import deregistered, ended, registered, session_of, updated
+from support.builders import deregistered, ended, registered, session_of, updated
 
 from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.registry.entries import StoredInstance

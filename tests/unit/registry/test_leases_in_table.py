@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from builders import Shard, ended, registered, session_of
+from support.builders import Shard, ended, registered, session_of
 
 from ssgovern.model import ShardId
 from ssgovern.registry.protection import Protection, ProtectionPolicy

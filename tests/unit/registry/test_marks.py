@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from builders import ORDERS, Shard, ended, registered, updated
+from support.builders import ORDERS, Shard, ended, registered, updated
 
 from ssgovern.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.registry.state import ShardState

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from builders import ORDERS, Shard, deregistered, ended, registered, session_of, updated
+from support.builders import ORDERS, Shard, deregistered, ended, registered, session_of, updated
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode

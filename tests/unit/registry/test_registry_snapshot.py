@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from builders import (
+from support.builders import (
     BILLING,
     ORDERS,
     Shard,

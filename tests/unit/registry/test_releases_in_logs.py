@@ -6,7 +6,7 @@ import random
 from collections.abc import Iterator
 
 import pytest
-from marks import sampled
+from support.marks import sampled
 
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from builders import session_of
+from support.builders import session_of
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError

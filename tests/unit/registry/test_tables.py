@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from builders import BILLING, ORDERS
+from support.builders import BILLING, ORDERS
 
 from ssgovern.model import Pattern, Reach, ServiceKey
 from ssgovern.registry.directory import Directory

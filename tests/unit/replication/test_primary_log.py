@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from builders import epoch_started, sole_primary
+from support.builders import epoch_started, sole_primary
 
 from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
 from ssgovern.replication.primary import Proposal

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 import pytest
-from builders import epoch_started
+from support.builders import epoch_started
 
 from ssgovern.errors import OverloadedError, ShardMovedError, ShardUnavailableError
 from ssgovern.model import LogPosition, NodeId, Outcome, ShardId

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from node_cores import Rig, Wire
+from support.node_cores import Rig, Wire
 
 from ssgovern.registry.sessions import ServerSession
 

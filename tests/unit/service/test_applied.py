@@ -6,8 +6,8 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from builders import BILLING, ORDERS, instance, session_of
-from node_cores import Answer, Follower, Rig, Wire
+from support.builders import BILLING, ORDERS, instance, session_of
+from support.node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import OverloadedError

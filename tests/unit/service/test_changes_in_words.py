@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from builders import ORDERS
+from support.builders import ORDERS
 
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.registry.entries import NO_SESSION, StoredInstance

@@ -6,9 +6,9 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from builders import instance
 from hypothesis import given
 from hypothesis import strategies as st
+from support.builders import instance
 
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
 from ssgovern.model.health import parse_target

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from builders import BILLING, ORDERS, instance, secret_of, session_of
-from node_cores import Answer, RetryEnds, Rig, Wire
+from support.builders import BILLING, ORDERS, instance, secret_of, session_of
+from support.node_cores import Answer, RetryEnds, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import (

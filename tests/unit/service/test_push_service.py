@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from builders import BILLING, ORDERS, instance
-from node_cores import Answer, Follower, Rig
+from support.builders import BILLING, ORDERS, instance
+from support.node_cores import Answer, Follower, Rig
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError

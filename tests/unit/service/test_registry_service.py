@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from builders import BILLING, ORDERS, instance, session_of
-from node_cores import Answer, Rig, Wire
+from support.builders import BILLING, ORDERS, instance, session_of
+from support.node_cores import Answer, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import (

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from builders import instance
-from node_cores import Answer, Rig
+from support.builders import instance
+from support.node_cores import Answer, Rig
 
 from ssgovern import limits
 from ssgovern.model import Reach, ServiceKey

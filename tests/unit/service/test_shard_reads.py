@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from builders import registered
-from node_cores import Places
+from support.builders import registered
+from support.node_cores import Places
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError

@@ -5,8 +5,8 @@ from __future__ import annotations
 import gc
 
 import pytest
-from builders import BILLING, ORDERS, instance
-from node_cores import Answer, Follower, Rig
+from support.builders import BILLING, ORDERS, instance
+from support.node_cores import Answer, Follower, Rig
 
 from ssgovern.errors import ShardMovedError
 from ssgovern.model import SHARDS, LogPosition, Pattern, ServiceKey, ShardId, shard_of

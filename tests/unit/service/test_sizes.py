@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from builders import BILLING, ORDERS, instance
-from node_cores import Answer, Rig, Wire
+from support.builders import BILLING, ORDERS, instance
+from support.node_cores import Answer, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError

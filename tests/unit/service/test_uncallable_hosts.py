@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 
 import pytest
-from builders import ORDERS, instance
-from node_cores import Answer, Rig, Wire
+from support.builders import ORDERS, instance
+from support.node_cores import Answer, Rig, Wire
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import shard_of

@@ -9,9 +9,9 @@ from itertools import count
 from typing import Any
 
 import pytest
-from builders import instance
 from google.protobuf.message import Message
-from node_cores import Answer, Follower, Rig, Wire
+from support.builders import instance
+from support.node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.api.native.services import changes_of, page_of_namespaces

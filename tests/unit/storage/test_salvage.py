@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 import pytest
-from marks import sampled
 from storage_drive import IDENTITY, disk_on, entry, recover, run
+from support.marks import sampled
 
 from ssgovern.model import LogPosition
 from ssgovern.sim.world.disk import DiskImage

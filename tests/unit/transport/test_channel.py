@@ -7,7 +7,7 @@ import gc
 from collections.abc import Awaitable, Callable
 
 import pytest
-from waiting import now, until
+from support.waiting import now, until
 
 from ssgovern import limits
 from ssgovern.errors import (

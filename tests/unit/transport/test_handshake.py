@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from peers import SECRET, identity_of
+from support.peers import SECRET, identity_of
 
 from ssgovern.errors import (
     InvalidArgumentError,

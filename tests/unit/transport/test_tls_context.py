@@ -6,8 +6,8 @@ import ssl
 from pathlib import Path
 
 import pytest
-from certificates import Papers, ca, node_certificate
 from cryptography.hazmat.primitives import serialization
+from support.certificates import Papers, ca, node_certificate
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.transport.tls_context import (

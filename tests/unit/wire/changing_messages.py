@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from builders import instance, registered
 from cluster_messages import KEY
 from google.protobuf.message import Message
+from support.builders import instance, registered
 
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType

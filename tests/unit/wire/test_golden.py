@@ -17,9 +17,9 @@ import configuration_messages
 import observing_messages
 import pytest
 import quota_messages
-from builders import deregistered, ended, epoch_started, instance, registered, updated
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
+from support.builders import deregistered, ended, epoch_started, instance, registered, updated
 
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import FrameReader, Kind, MessageType, encode_frame

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from builders import ORDERS, instance, registered
 from cluster_messages import is_repeated
 from google.protobuf.message import Message
+from support.builders import ORDERS, instance, registered
 
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2

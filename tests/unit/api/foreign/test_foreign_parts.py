@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from foreign import GUARDED, Served, with_protocols
 from hypothesis import given
 from hypothesis import strategies as st
+from support.foreign import GUARDED, Served, with_protocols
 
 from ssgovern import limits
 from ssgovern.api.foreign.callers import Callers

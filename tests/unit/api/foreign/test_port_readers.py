@@ -8,8 +8,8 @@ from pathlib import Path
 import dns.asyncquery
 import dns.message
 import pytest
-from foreign import Served, with_protocols
 from kazoo.client import KazooClient
+from support.foreign import Served, with_protocols
 
 
 def _list_children(port: int, path: str) -> None:

@@ -10,8 +10,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from foreign import ADMIN, GUARDED, Served, with_protocols
-from processes import free_port
+from support.foreign import ADMIN, GUARDED, Served, with_protocols
+from support.processes import free_port
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.connection_leases import ConnectionLeases, Write

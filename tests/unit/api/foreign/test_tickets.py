@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from foreign import GUARDED, Served, with_protocols
-from nacos_clients import nacos_port
+from support.foreign import GUARDED, Served, with_protocols
+from support.nacos_clients import nacos_port
 
 from ssgovern.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.client.operating.access import AccessAdministration

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from builders import ORDERS, instance
-from nodes import RefusedError, Stage, config_of, for_real, run_world, serving, simulate
+from support.builders import ORDERS, instance
+from support.nodes import RefusedError, Stage, config_of, for_real, run_world, serving, simulate
 
 from ssgovern import HealthCheck, connect, limits
 from ssgovern.capabilities.checks import limits as check_limits

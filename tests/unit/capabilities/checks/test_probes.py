@@ -14,10 +14,10 @@ from typing import Any
 
 import grpc
 import pytest
-from certificates import node_certificate
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from processes import free_port
+from support.certificates import node_certificate
+from support.processes import free_port
 
 from ssgovern.capabilities.checks.probes import NameLookups, probe
 from ssgovern.model.health import CheckState, HealthCheck

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from builders import ORDERS
+from support.builders import ORDERS
 
 from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.scheduler import CheckResult, CheckScheduler, StallFreeClock

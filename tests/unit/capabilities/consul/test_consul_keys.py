@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from foreign import ADMIN, GUARDED, Served, with_protocols
+from support.foreign import ADMIN, GUARDED, Served, with_protocols
 
 from ssgovern.client.operating.access import AccessAdministration
 

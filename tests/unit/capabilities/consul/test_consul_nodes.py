@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from foreign import GUARDED, Served, with_protocols
+from support.foreign import GUARDED, Served, with_protocols
 
 from ssgovern.client.operating.access import AccessAdministration
 

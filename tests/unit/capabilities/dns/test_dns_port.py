@@ -11,10 +11,10 @@ import dns.flags
 import dns.message
 import dns.rcode
 import dns.rdatatype
-from foreign import GUARDED, Served, with_protocols
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
+from support.foreign import GUARDED, Served, with_protocols
+from support.marks import sampled
 
 from ssgovern import Instance, Status
 from ssgovern.capabilities.dns import messages

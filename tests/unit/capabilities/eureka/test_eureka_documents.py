@@ -11,7 +11,7 @@ from xml.etree import ElementTree
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
+from support.marks import sampled
 
 from ssgovern.capabilities.eureka.applications import (
     Applications,

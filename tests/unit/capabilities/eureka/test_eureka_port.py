@@ -8,8 +8,8 @@ from typing import Any
 from xml.etree import ElementTree
 
 import httpx
-from foreign import ADMIN, GUARDED, Served, with_protocols
-from marks import sampled
+from support.foreign import ADMIN, GUARDED, Served, with_protocols
+from support.marks import sampled
 
 from ssgovern import Instance, Status
 from ssgovern.client.operating.access import AccessAdministration

@@ -11,8 +11,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from forked import run_forked
-from waiting import until
+from support.forked import run_forked
+from support.waiting import until
 
 from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList
 from ssgovern.capabilities.kubernetes.credentials import find_access

@@ -8,8 +8,8 @@ import socket
 from pathlib import Path
 
 import pytest
-from foreign import Served
-from nacos_clients import connected, hosts, with_nacos
+from support.foreign import Served
+from support.nacos_clients import connected, hosts, with_nacos
 
 INSTANCE, CONFIGS = "/nacos/v1/ns/instance", "/nacos/v1/cs/configs"
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import grpc
 import pytest
-from certificates import Papers, node_certificate
-from foreign import GUARDED, Served
-from nacos_clients import (
+from support.certificates import Papers, node_certificate
+from support.foreign import GUARDED, Served
+from support.nacos_clients import (
     PYTHON,
     connected,
     hosts,
@@ -21,7 +21,7 @@ from nacos_clients import (
     until_ports,
     with_nacos,
 )
-from nodes import serving
+from support.nodes import serving
 
 from ssgovern import limits
 from ssgovern.api.foreign.instance_writer import InstanceWriter

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from foreign import ADMIN, GUARDED, Served
-from nacos_clients import hosts, parsed, until_ports, with_nacos
+from support.foreign import ADMIN, GUARDED, Served
+from support.nacos_clients import hosts, parsed, until_ports, with_nacos
 
 from ssgovern.client.operating.access import AccessAdministration
 

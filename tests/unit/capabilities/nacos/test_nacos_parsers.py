@@ -13,11 +13,11 @@ import h2.events
 import h2.settings
 import hpack
 import pytest
-from foreign import Served
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
-from nacos_clients import connected, with_nacos
+from support.foreign import Served
+from support.marks import sampled
+from support.nacos_clients import connected, with_nacos
 
 from ssgovern.api.foreign.http import json_bytes
 from ssgovern.capabilities.nacos import document, limits

@@ -9,8 +9,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from foreign import GUARDED, Served
-from nacos_clients import NacosClient, connected, with_nacos
+from support.foreign import GUARDED, Served
+from support.nacos_clients import NacosClient, connected, with_nacos
 
 from ssgovern.capabilities.configuration.commands.output import warn_of_unselected_nacos_clients
 from ssgovern.capabilities.nacos import doctor

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from foreign import ADMIN, GUARDED, Served
 from hypothesis import given
 from hypothesis import strategies as st
-from nacos_clients import connected, hosts, with_nacos
+from support.foreign import ADMIN, GUARDED, Served
+from support.nacos_clients import connected, hosts, with_nacos
 
 from ssgovern.capabilities.nacos.http.multipart import read_multipart
 from ssgovern.client.operating.access import AccessAdministration

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 import re2
-from compiled_rules import GATEWAY, SIDECAR, rules_of
+from support.compiled_rules import GATEWAY, SIDECAR, rules_of
 
 from ssgovern.capabilities.proxy.compiling.clusters import Selector, ServiceClusters
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler

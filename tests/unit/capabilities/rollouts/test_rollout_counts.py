@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
+from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import Instance
 from ssgovern.capabilities.proxy.reporting.counting import routes_by_cluster

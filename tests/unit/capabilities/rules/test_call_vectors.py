@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
-from call_vectors import text_of_vectors
+from support.call_vectors import text_of_vectors
 
 from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.rules.language.model import Match

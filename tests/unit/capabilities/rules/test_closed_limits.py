@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from call_cores import Ruled, text_of
+from support.call_cores import Ruled, text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.explaining import explain, request_from

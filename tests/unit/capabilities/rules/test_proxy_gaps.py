@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from compiled_rules import rules_of
-from nodes import config_of, run_world, serving
+from support.compiled_rules import rules_of
+from support.nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern import limits

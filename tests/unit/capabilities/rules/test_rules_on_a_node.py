@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
-from nodes import Stage, config_of, run_world, serving
-from waiting import until
+from support.nodes import Stage, config_of, run_world, serving
+from support.waiting import until
 
 import ssgovern
 from ssgovern import limits

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import Papers
-from foreign import GUARDED, Served, with_protocols
-from processes import NodeProcess, free_port
-from seata_clients import DATABASE, Client, connected, obey, read_response, request
-from waiting import wait_until
+from support.certificates import Papers
+from support.foreign import GUARDED, Served, with_protocols
+from support.processes import NodeProcess, free_port
+from support.seata_clients import DATABASE, Client, connected, obey, read_response, request
+from support.waiting import wait_until
 
 from ssgovern.capabilities.seata import limits, wire
 from ssgovern.capabilities.seata.discovery import advertised

@@ -10,9 +10,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from foreign import GUARDED, Served, with_protocols
-from telemetry import NOW_MS, Stores, now_ms
-from waiting import until
+from support.foreign import GUARDED, Served, with_protocols
+from support.telemetry import NOW_MS, Stores, now_ms
+from support.waiting import until
 
 from ssgovern.capabilities.sentinel import limits
 from ssgovern.capabilities.sentinel.delivery import IntervalDelivery

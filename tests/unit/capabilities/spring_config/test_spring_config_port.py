@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 import pytest
-from foreign import GUARDED, Served, with_protocols
+from support.foreign import GUARDED, Served, with_protocols
 
 from ssgovern import Audience
 from ssgovern.api.foreign.topic_cache import CachedTopic

@@ -14,8 +14,8 @@ from opentelemetry.sdk.metrics import Counter, Histogram, MeterProvider
 from opentelemetry.sdk.metrics.export import AggregationTemporality, InMemoryMetricReader
 from opentelemetry.sdk.metrics.view import ExponentialBucketHistogramAggregation, View
 from opentelemetry.sdk.resources import Resource
-from otlp_metrics import CUMULATIVE, DELTA, counter, export, gauge, histogram, point
-from telemetry import NOW_MS, Stores, calls, now_ms, report
+from support.otlp_metrics import CUMULATIVE, DELTA, counter, export, gauge, histogram, point
+from support.telemetry import NOW_MS, Stores, calls, now_ms, report
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.queries import AppMetricsQuery, RuntimesQuery

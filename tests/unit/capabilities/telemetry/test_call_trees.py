@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, now_ms, span, spans_of
+from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, now_ms, span, spans_of
 from test_telemetry_pages import StoredTelemetry, Visitor
 
 from ssgovern.capabilities.telemetry import limits

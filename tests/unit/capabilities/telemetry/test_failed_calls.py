@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from call_cores import Ruled
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
+from support.call_cores import Ruled
+from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern.capabilities.rules.sdk.counts import ABANDONED
 from ssgovern.capabilities.rules.sdk.state import state_of

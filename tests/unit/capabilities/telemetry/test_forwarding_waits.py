@@ -7,8 +7,8 @@ from contextlib import closing
 from email.utils import formatdate
 
 import pytest
-from alarm_receivers import receiving
-from waiting import wait_until
+from support.alarm_receivers import receiving
+from support.waiting import wait_until
 
 from ssgovern.capabilities.telemetry.collector.forwarding import ForwardedRequest, OtlpForwarder
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from telemetry import NOW_MS, Stores, calls, report, span, spans_of
+from support.telemetry import NOW_MS, Stores, calls, report, span, spans_of
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
-from telemetry import NOW_MS, SERVER, Stores, key_values, span, spans_of
+from support.telemetry import NOW_MS, SERVER, Stores, key_values, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
-from telemetry import NOW_MS, Stores, key_values, report, span, spans_of
+from support.telemetry import NOW_MS, Stores, key_values, report, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.errors import InvalidArgumentError

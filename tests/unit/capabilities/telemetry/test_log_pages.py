@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from telemetry import Stores, now_ms, report
+from support.telemetry import Stores, now_ms, report
 from test_telemetry_pages import EVIL, Visitor
 
 from ssgovern.capabilities.telemetry.console import scans

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from archives import extract
-from otlp_metrics import DELTA, counter, export, point
-from telemetry import NOW_MS, Stores, calls, report
+from support.archives import extract
+from support.otlp_metrics import DELTA, counter, export, point
+from support.telemetry import NOW_MS, Stores, calls, report
 
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory

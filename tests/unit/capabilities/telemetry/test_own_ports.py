@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from telemetry import CLIENT, Stores, edges_in, span, spans_of
+from support.telemetry import CLIENT, Stores, edges_in, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
 

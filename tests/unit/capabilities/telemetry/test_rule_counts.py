@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from call_cores import Ruled
-from telemetry import NOW_MS, Stores, report
+from support.call_cores import Ruled
+from support.telemetry import NOW_MS, Stores, report
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.queries import RuleCountsQuery

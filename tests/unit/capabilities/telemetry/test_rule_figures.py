@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from call_cores import text_of
+from support.call_cores import text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.console import forms

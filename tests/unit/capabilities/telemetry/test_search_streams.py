@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from telemetry import NOW_MS, Stores, now_ms, report, span, spans_of
-from web import Site, in_loop
+from support.telemetry import NOW_MS, Stores, now_ms, report, span, spans_of
+from support.web import Site, in_loop
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.commands.following import followed
@@ -118,7 +118,7 @@ def test_the_http_api_streams_pages(
     """A client that accepts events receives everything; other clients get one page."""
     stores = two[0]
     stores.now_ms = now_ms() - 1000
-    monkeypatch.setattr("telemetry.sample_stores", lambda: stores)
+    monkeypatch.setattr("support.telemetry.sample_stores", lambda: stores)
     log(stores, list(range(12)))
     site, events = Site(), {"accept": "text/event-stream"}
     text = site.ask("/api/v1/telemetry/logs?text=1", headers=events).text

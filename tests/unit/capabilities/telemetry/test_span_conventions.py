@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from telemetry import CLIENT, Stores, edges_in, span, spans_of
+from support.telemetry import CLIENT, Stores, edges_in, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.model import Reach, ServiceKey

@@ -20,7 +20,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
     ExportMetricsServiceRequest,
 )
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
+from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits

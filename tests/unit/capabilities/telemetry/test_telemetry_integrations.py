@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import Papers
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
@@ -17,11 +16,12 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 from prometheus_client.parser import text_string_to_metric_families
 from pydantic import ValidationError
-from receivers import RecordingServer, recording
-from record_stores import RecordStoreContract
-from telemetry import CLIENT, NOW_MS, Stores, calls, now_ms, report, span, spans_of
-from waiting import wait_until
-from web import Site
+from support.certificates import Papers
+from support.receivers import RecordingServer, recording
+from support.record_stores import RecordStoreContract
+from support.telemetry import CLIENT, NOW_MS, Stores, calls, now_ms, report, span, spans_of
+from support.waiting import wait_until
+from support.web import Site
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
@@ -226,7 +226,7 @@ def test_a_failing_remote_store_costs_only_records(tmp_path: Path, other: Record
 def test_grafanas_requests_are_answered(stores: Stores, monkeypatch: pytest.MonkeyPatch) -> None:
     """The requests of Grafana's Jaeger data source find services, spans, traces and edges."""
     stores.now_ms = at_ms = now_ms() - 1000
-    monkeypatch.setattr("telemetry.sample_stores", lambda: stores)
+    monkeypatch.setattr("support.telemetry.sample_stores", lambda: stores)
     call = span(CLIENT, {"peer.service": "a/b"}, ms=1500, at_ms=at_ms, name="GET")
     ids = {"trace_id": call["trace_id"], "parent_span_id": call["span_id"]}
     served = span(at_ms=at_ms + 1, status={"code": 2}, events=[{"name": "exception"}], **ids)

@@ -15,10 +15,10 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from otlp_metrics import counter, export, gauge, histogram, point
-from telemetry import Stores, calls, now_ms, report
-from telemetry_traffic import TRACE_ID, company, shop
-from web import FarNodes, Site
+from support.otlp_metrics import counter, export, gauge, histogram, point
+from support.telemetry import Stores, calls, now_ms, report
+from support.telemetry_traffic import TRACE_ID, company, shop
+from support.web import FarNodes, Site
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console

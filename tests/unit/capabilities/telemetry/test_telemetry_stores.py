@@ -10,8 +10,18 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, edges_in, report, span, spans_of
-from waiting import wait_until
+from support.telemetry import (
+    CLIENT,
+    NOW_MS,
+    SERVER,
+    Stores,
+    calls,
+    edges_in,
+    report,
+    span,
+    spans_of,
+)
+from support.waiting import wait_until
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
-from nodes import Stage, config_of, run_world, serving
-from transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, working
+from support.nodes import Stage, config_of, run_world, serving
+from support.transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, working
 
 import ssgovern
 from ssgovern.capabilities.transactions import limits

@@ -12,9 +12,9 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from shops import Shop, in_a_shop
-from transacting import coordinator_of
-from waiting import now, until
+from support.shops import Shop, in_a_shop
+from support.transacting import coordinator_of
+from support.waiting import now, until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import count
 
-from shops import Shop, in_a_shop
+from support.shops import Shop, in_a_shop
 
 import ssgovern
 from ssgovern import Refused, Step

@@ -6,8 +6,8 @@ import asyncio
 import logging
 
 import pytest
-from shops import Shop, in_a_shop
-from transacting import coordinator_of, working
+from support.shops import Shop, in_a_shop
+from support.transacting import coordinator_of, working
 
 from ssgovern import Refused, RevisionConflictError, Step
 from ssgovern.capabilities.transactions import limits

@@ -9,10 +9,10 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from call_cores import Ruled
-from shops import Shop, in_a_shop
-from transacting import XID, coordinator_of
-from waiting import now, until
+from support.call_cores import Ruled
+from support.shops import Shop, in_a_shop
+from support.transacting import XID, coordinator_of
+from support.waiting import now, until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step

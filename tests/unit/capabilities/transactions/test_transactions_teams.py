@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 
 import pytest
-from nodes import config_of, run_world, serving
-from transacting import coordinator_of
+from support.nodes import config_of, run_world, serving
+from support.transacting import coordinator_of
 
 import ssgovern
 from ssgovern import PermissionDeniedError, Step

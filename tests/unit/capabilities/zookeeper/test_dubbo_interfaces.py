@@ -10,9 +10,9 @@ from typing import Any
 from urllib.parse import parse_qs, unquote_plus, urlsplit
 
 import pytest
-from foreign import Served, with_protocols
 from kazoo.client import KazooClient
-from nacos_clients import connected, hosts, with_nacos
+from support.foreign import Served, with_protocols
+from support.nacos_clients import connected, hosts, with_nacos
 
 from ssgovern.api.foreign import dubbo_interfaces
 from ssgovern.capabilities.nacos import limits as nacos_limits

@@ -16,13 +16,13 @@ from typing import Any
 from urllib.parse import quote_plus, unquote_plus
 
 import pytest
-from certificates import Papers
-from foreign import ADMIN, GUARDED, Served, with_protocols
 from kazoo import exceptions
 from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache
-from processes import NodeProcess, free_port
-from waiting import wait_until
+from support.certificates import Papers
+from support.foreign import ADMIN, GUARDED, Served, with_protocols
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
 
 from ssgovern.capabilities.zookeeper import limits, wire
 from ssgovern.capabilities.zookeeper.wire import Code, Op, WatchEvent

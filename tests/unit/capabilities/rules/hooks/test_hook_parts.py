@@ -11,11 +11,11 @@ from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
 import pytest
-from call_cores import Ruled
-from callees import HttpCallee
 from hypothesis import given
 from hypothesis import strategies as st
-from waiting import until
+from support.call_cores import Ruled
+from support.callees import HttpCallee
+from support.waiting import until
 
 import ssgovern
 from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines

@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import httpx
-from foreign import GUARDED, Served
-from nacos_clients import with_nacos
+from support.foreign import GUARDED, Served
+from support.nacos_clients import with_nacos
 
 import ssgovern
 from ssgovern.capabilities.configuration import limits

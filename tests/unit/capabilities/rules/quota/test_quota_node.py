@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from foreign import GUARDED, Served, with_protocols
-from waiting import until
+from support.foreign import GUARDED, Served, with_protocols
+from support.waiting import until
 
 import ssgovern
 from ssgovern import limits

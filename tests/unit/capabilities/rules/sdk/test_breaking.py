@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from call_cores import Ruled, instance, plant
+from support.call_cores import Ruled, instance, plant
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.breaking import (

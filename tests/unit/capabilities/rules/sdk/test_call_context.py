@@ -7,11 +7,11 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from call_cores import Ruled
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
 from opentelemetry import trace
+from support.call_cores import Ruled
+from support.marks import sampled
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.context import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from call_cores import WALL_S, Ruled, text_of
+from support.call_cores import WALL_S, Ruled, text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet

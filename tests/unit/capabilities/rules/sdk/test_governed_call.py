@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from call_cores import Ruled, instance
+from support.call_cores import Ruled, instance
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk import counts

@@ -14,7 +14,7 @@ from random import Random
 from statistics import median
 
 import pytest
-from call_cores import Ruled, plant
+from support.call_cores import Ruled, plant
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.guard import Admission

@@ -7,7 +7,7 @@ from collections import Counter
 from email.utils import formatdate
 
 import pytest
-from call_cores import WALL_S, Ruled, instance
+from support.call_cores import WALL_S, Ruled, instance
 
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT

@@ -6,10 +6,10 @@ from collections import Counter, deque
 from random import Random
 
 import pytest
-from call_cores import WALL_S, Ruled, instance
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from marks import sampled
+from support.call_cores import WALL_S, Ruled, instance
+from support.marks import sampled
 
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.sdk.call import GovernedCall

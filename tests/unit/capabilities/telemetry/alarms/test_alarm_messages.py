@@ -15,11 +15,11 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from alarm_receivers import MailHandler, receiving
-from certificates import Papers
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from processes import free_port
+from support.alarm_receivers import MailHandler, receiving
+from support.certificates import Papers
+from support.processes import free_port
 
 from ssgovern.capabilities.telemetry.alarms import messages, receiver_types
 from ssgovern.capabilities.telemetry.alarms.ledger import (

@@ -6,7 +6,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from web import Site
+from support.web import Site
 
 from ssgovern.capabilities.telemetry.alarms import bodies, gathering
 from ssgovern.capabilities.telemetry.alarms.ledger import Notice

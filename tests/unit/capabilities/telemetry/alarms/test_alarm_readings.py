@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from telemetry import NOW_MS, Stores, calls, report
-from web import Site
+from support.telemetry import NOW_MS, Stores, calls, report
+from support.web import Site
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text

@@ -8,8 +8,8 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-from otlp_metrics import counter, export, gauge, histogram, point
-from telemetry import NOW_MS, Stores, calls, report
+from support.otlp_metrics import counter, export, gauge, histogram, point
+from support.telemetry import NOW_MS, Stores, calls, report
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry.alarms import watching

@@ -7,7 +7,7 @@ from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from health_reports import sound
+from support.health_reports import sound
 
 from ssgovern.capabilities.telemetry.alarms import surveying
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger, decode, encode

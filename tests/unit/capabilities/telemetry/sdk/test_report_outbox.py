@@ -11,10 +11,10 @@ from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from call_cores import Ruled
 from hypothesis import given
 from hypothesis import strategies as st
-from processes import free_port
+from support.call_cores import Ruled
+from support.processes import free_port
 
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.sdk.counts import (

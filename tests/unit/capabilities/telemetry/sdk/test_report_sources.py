@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from call_cores import Ruled
 from hypothesis import given
 from hypothesis import strategies as st
 from opentelemetry import trace
+from support.call_cores import Ruled
 
 from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
 from ssgovern.capabilities.rules.sdk.context import CURRENT

@@ -12,8 +12,8 @@ from typing import Any
 
 import grpc
 import pytest
-from nacos_clients import run_clients
-from telemetry import CLIENT, NOW_MS, Stores, edges_in, span, spans_of
+from support.nacos_clients import run_clients
+from support.telemetry import CLIENT, NOW_MS, Stores, edges_in, span, spans_of
 
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry import queries

@@ -19,7 +19,7 @@ import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
 
-/** The starter decides as the SDK's core does; tests/call_vectors.py describes the file. */
+/** The starter decides as the SDK's core does; tests/support/call_vectors.py describes the file. */
 class VectorsTest {
   private static Json vectors() throws IOException {
     return Json.parse(

@@ -1,0 +1,151 @@
+"""The examples in docs/programs.md work as written."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import yaml
+from support.processes import NodeProcess, free_port
+from support.waiting import wait_until
+
+import ssgovern.blocking
+
+DOCS = Path(__file__).parents[3] / "docs"
+
+
+def blocks(page: str) -> list[tuple[str, str]]:
+    """Return the language and the text of each block of code."""
+    text = (DOCS / page).read_text("utf-8")
+    return re.findall(r"^```(\w+)\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+
+
+def block(kind: str, holds: str) -> str:
+    [found] = [text for each, text in blocks("programs.md") if each == kind and holds in text]
+    return found
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """A node that is being started."""
+    node = NodeProcess(tmp_path_factory.mktemp("node") / "data")
+    node.start()
+    yield node
+    node.kill()
+
+
+@contextmanager
+def running(
+    command: str, folder: Path, node: NodeProcess, environ: Mapping[str, str] | None = None
+) -> Iterator[Path]:
+    """Run a command from the PATH; yield its output file."""
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    log = folder / "log"
+    with log.open("ab") as output:
+        process = subprocess.Popen(
+            shlex.split(command),
+            cwd=folder,
+            env={**os.environ, **(environ or {}), "PATH": path, "SS_GOVERN_SERVER": node.address},
+            stdout=output,
+            stderr=output,
+        )
+    try:
+        yield log
+    finally:
+        process.send_signal(signal.SIGTERM)
+        process.wait(60.0)
+
+
+def takes_calls(node: NodeProcess, port: int) -> bool:
+    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+        return [(each.port, each.available) for each in registry.get("payments")] == [(port, True)]
+
+
+def test_both_languages_show_the_same() -> None:
+    """Both translations have the same code blocks, so only one needs to be run."""
+    assert blocks("programs.md") == blocks("programs.zh-CN.md")
+
+
+APP = block("python", "asgi.govern") + '\napp.add_api_route("/healthz", pay)\n'
+WSGI = """
+def app(environ, start_response):
+    start_response("200 OK", [])
+    return [b"well"]
+"""
+POD = yaml.safe_load(block("yaml", "containers:"))["spec"]["containers"][0]
+
+
+@pytest.mark.parametrize(
+    ("app", "command"),
+    [
+        *((APP, line) for line in block("sh", "uvicorn app:app").splitlines()),
+        (WSGI, block("sh", "--check /healthz")),
+        (WSGI, shlex.join([*POD["command"], *POD["args"]])),
+    ],
+    ids=["uvicorn", "hypercorn", "gunicorn", "run", "Kubernetes"],
+)
+def test_a_program_receives_calls(
+    node: NodeProcess, tmp_path: Path, app: str, command: str
+) -> None:
+    """Each documented command registers its program and deregisters it on exit."""
+    port = free_port()
+    (tmp_path / "app.py").write_text(app.replace("8000", str(port)))
+    if "--bind" not in command and "gunicorn" in command:
+        command += " --bind 127.0.0.1:8000"
+    with running(command.replace("8000", str(port)), tmp_path, node) as log:
+        wait_until(lambda: takes_calls(node, port), log.read_text)
+    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+        assert registry.get("payments") == ()
+
+
+def test_a_forked_worker_reads_configuration(node: NodeProcess, tmp_path: Path) -> None:
+    """The recipe for Flask and Django works although the parent has used it."""
+    (tmp_path / "read.py").write_text(f"""
+import functools, os, ssgovern.blocking
+Settings = dict
+{block("python", "def settings")}
+settings()
+if not os.fork():
+    print("the child has", settings().value, flush=True)
+    os._exit(0)
+os.wait()
+""")
+    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+        registry.configuration.publish("payments.yaml", "fee: 3")
+    with running("python read.py", tmp_path, node) as log:
+        wait_until(lambda: "the child has {'fee': 3}" in log.read_text(), log.read_text)
+
+
+def test_a_forked_worker_calls_services(node: NodeProcess, tmp_path: Path) -> None:
+    """A forked worker can call services with a client created before the fork."""
+    (tmp_path / "shop.py").write_text(block("python", "Celery("))
+    (tmp_path / "try_it.py").write_text(
+        """
+from celery.signals import worker_ready
+from shop import app, pay, payments
+print("before the fork:", payments().choose().address)
+worker_ready.connect(lambda **_: pay.delay("a book"), weak=False)
+"""
+    )
+    worker = "celery -A try_it worker --pool prefork -c 1 --loglevel info"
+    memory = {"CELERY_BROKER_URL": "memory://"}
+    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+        registry.register("payments", host="10.0.0.7", port=8000)
+        with running(worker, tmp_path, node, memory) as log:
+            paid = "'a book is paid at 10.0.0.7:8000'"
+            wait_until(lambda: paid in log.read_text(), log.read_text)
+
+
+def test_systemd_signals_only_the_wrapper() -> None:
+    """The systemd unit signals only the wrapper, so the program is drained before it stops."""
+    unit = block("ini", "ExecStart=")
+    assert "KillMode=mixed" in unit.splitlines()
+    assert " run payments --port 8000 -- " in unit

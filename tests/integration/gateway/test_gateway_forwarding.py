@@ -1,0 +1,157 @@
+"""Weights across services, affinity and the size of bodies, in real Envoy."""
+
+from __future__ import annotations
+
+import http.client
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+from support.entry_gateway import HEAD, Gateway, documents_of, running_gateway
+from websockets.sync.client import connect
+
+from ssgovern.capabilities.rules.explaining import request_from
+from ssgovern.capabilities.rules.explaining_entries import explain_entry
+from ssgovern.capabilities.rules.store import rules_for
+from ssgovern.model import Instance
+
+EVEN = "[{to: old, weight: 1}, {to: new, weight: 1}]"
+
+
+class Browser:
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self.cookies = {"theme": "dark"}
+
+    def visit(self, path: str) -> int:
+        """Return the port of the instance that answers."""
+        sent = "; ".join(map("=".join, self.cookies.items()))
+        reply = self._gateway.call(path, {"cookie": sent})
+        for each in reply.headers.get_all("set-cookie", []):
+            assert each.endswith("Path=/; HttpOnly")
+            name, _, value = each.partition(";")[0].partition("=")
+            self.cookies[name] = value
+        return reply.seen["instance"]
+
+
+@pytest.fixture(scope="module")
+def gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
+    with running_gateway(tmp_path_factory.mktemp("gateway")) as running:
+        yield running
+
+
+@pytest.fixture(autouse=True)
+def ports(gateway: Gateway) -> list[int]:
+    """Give `old` and `new` the versions v0 and v1, and return these four instances' ports."""
+    ports = [gateway.served_port, *gateway.spare_ports]
+    members = [Instance(str(e), "127.0.0.1", e, version=f"v{n % 2}") for n, e in enumerate(ports)]
+    gateway.instances = {"old": members[:2], "new": members[2:]}
+    return ports
+
+
+def test_weights_are_independent_of_each_service_split(gateway: Gateway, ports: list[int]) -> None:
+    """With Envoy's one random number for both, `old` would only get v0."""
+    split = "[{split: [{to: {version: v0}, weight: 1}, {to: {version: v1}, weight: 1}]}]"
+    routes = "".join(
+        f"\n---\n{{kind: route, service: {e}, rules: {split}}}" for e in ("old", "new")
+    )
+    sides = "[{to: old, weight: 3}, {to: unknown, weight: 0}, {to: new, weight: 1}]"
+    documents = documents_of(f"{HEAD}- {{forward: {sides}, strip: /a}}{routes}")
+    assert gateway.load(documents) == []
+    seen = [gateway.call("/a/b").seen for _ in range(800)]
+    assert {each["path"] for each in seen} == {"/b"}
+    counts = Counter(each["instance"] for each in seen)
+    # More than five standard deviations.
+    assert [counts[each] for each in ports] == pytest.approx([300, 300, 100, 100], abs=75)
+    rules = rules_for("gateway", documents, 0)
+    explained = explain_entry(rules, "gateway", "shop", request_from(path="/a/b"))
+    assert explained.service == "old"
+    assert "75% to old, 0% to unknown, 25% to new" in str(explained.explanation.steps)
+
+
+def test_a_side_meets_the_guards_and_only_its_own_limits(
+    gateway: Gateway, ports: list[int]
+) -> None:
+    """The other side's requests neither count nor are rejected."""
+    gateway.load(f"""{HEAD}
+- {{match: {{path: /keys}}, forward: {EVEN}, auth: keys}}
+- {{match: {{path: /denied}}, forward: {EVEN}, deny: 127.0.0.0/8}}
+- {{forward: {EVEN}}}
+---
+{{kind: limit, service: new, rules: [{{at: gateway, rate: 5/d}}]}}""")
+    assert {(gateway.status("/keys"), gateway.status("/denied")) for _ in range(20)} == {(401, 403)}
+    replies = [gateway.call("/") for _ in range(120)]
+    is_new = Counter(each.seen["instance"] in ports[2:] for each in replies if each.status != 429)
+    assert is_new[True] == 5
+    assert 25 < is_new[False] < 95
+
+
+def test_a_side_that_is_not_known_closes_only_its_share(gateway: Gateway) -> None:
+    """The gateway names it."""
+    [problem] = gateway.load(f"{HEAD}- {{forward: {EVEN.replace('new', 'unknown')}}}")
+    assert "only for the share of unknown" in problem
+    assert {gateway.status("/") for _ in range(40)} == {200, 503}
+
+
+@pytest.mark.parametrize(("to", "count"), [("old", 2), (EVEN, 4)])
+def test_a_cookie_keeps_a_client_at_its_instance(gateway: Gateway, to: str, count: int) -> None:
+    """It moves when the instance leaves, and the cookie leads to no other service's instance."""
+    entry = f"{HEAD}- {{forward: {to}, strip: /a, rewrite-back: true, sticky: true}}"
+    gateway.load(entry)
+    browsers = {each.visit("/a/b"): each for each in (Browser(gateway) for _ in range(100))}
+    assert len(browsers) == count
+    for port, browser in browsers.items():
+        assert {browser.visit("/a/b") for _ in range(10)} == {port}
+    gone, left = gateway.instances["old"]
+    gateway.instances["old"] = [left]
+    gateway.instances["new"].append(gone)
+    gateway.load(entry)
+    assert browsers[gone.port].visit("/a/b") == left.port
+    assert browsers[gone.port].cookies == browsers[left.port].cookies
+
+
+def test_another_entry_of_one_side_does_not_move_a_client_there(gateway: Gateway) -> None:
+    """Pages at `old` once drew all users of the API away from `new`."""
+    pages = "{match: {path: /page}, forward: old, sticky: true}"
+    gateway.load(f"{HEAD}- {pages}\n- {{forward: {EVEN}, sticky: true}}")
+    found = set()
+    for browser in (Browser(gateway) for _ in range(60)):
+        page, api = browser.visit("/page"), browser.visit("/api")
+        assert (browser.visit("/page"), browser.visit("/api")) == (page, api)
+        found.add(api)
+    assert len(found) == 4
+
+
+def test_a_side_without_weight_loses_its_clients(gateway: Gateway, ports: list[int]) -> None:
+    """Otherwise a bad release could not be taken back."""
+    entry = HEAD + "- {forward: [{to: old, weight: %d}, {to: new, weight: %d}], sticky: true}"
+    gateway.load(entry % (0, 1))
+    (browser := Browser(gateway)).visit("/")
+    gateway.load(entry % (1, 0))
+    port = browser.visit("/")
+    gateway.load(entry % (1, 1))
+    assert browser.visit("/") == port in ports[:2]
+
+
+@pytest.mark.parametrize("is_chunked", [False, True])
+@pytest.mark.parametrize(("limit", "most"), [("1KB", 1 << 10), ("20MB", 20 << 20)])
+def test_a_body_beyond_the_limit_reaches_no_service(
+    gateway: Gateway, limit: str, most: int, *, is_chunked: bool
+) -> None:
+    """The limit is exact, below and above the sizes of Envoy's own buffers."""
+
+    def status_for(size: int) -> int:
+        with closing(http.client.HTTPConnection("127.0.0.1", gateway.port, timeout=60)) as client:
+            if is_chunked or size <= most:
+                client.request("POST", "/", iter([b"x" * size]) if is_chunked else b"x" * size)
+            else:
+                client.request("POST", "/", headers={"content-length": str(size)})
+            return client.getresponse().status
+
+    gateway.load(f"{HEAD}- {{forward: {EVEN}, max-body: {limit}}}")
+    assert (status_for(most + 1), gateway.received) == (413, [])
+    assert (status_for(most), gateway.status("/")) == (200, 200)
+    with connect(f"ws://127.0.0.1:{gateway.port}/socket") as socket:
+        socket.send("x" * 2_000)
+        assert len(socket.recv(60)) == 2_000

@@ -1,0 +1,73 @@
+"""Rollouts with the least rights that docs/rollouts.md names, beside another team."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import pytest
+from support.forked import run_forked
+from support.processes import NodeProcess
+from support.roles import token_with
+from support.waiting import wait_until
+
+import ssgovern.blocking
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+_ALARM = "{kind: alarm, service: ledger, rules: [{name: few, when: {metric: instances, above: 9}}]}"
+
+
+def test_a_team_steers_only_its_own_rollouts(tmp_path: Path) -> None:
+    """A caller's rollout of its own item cannot block the service, nor follow a hidden alarm."""
+    made = run_forked("access", "init", "-d", str(tmp_path / "data"), "--json")
+    token = json.loads(made.stdout)["token"]
+    options = "--telemetry-start", "always", "--telemetry-free-bytes", "0"
+    node = NodeProcess(tmp_path / "data", *options)
+    admin = {**os.environ, "SS_GOVERN_SERVER": node.address, "SS_GOVERN_TOKEN": token}
+
+    def run(token: str, words: str, code: int = 0, typed: str = "") -> str:
+        done = run_forked(*words.split(), "--token", token, env=admin, typed=typed)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    with ExitStack() as stack:
+        node.start()
+        stack.callback(node.kill, signal.SIGTERM)
+        registry = stack.enter_context(
+            ssgovern.blocking.connect(node.address, token=token, timeout=60)
+        )
+        for port in (1, 2):
+            registry.register("orders", host="127.0.0.1", port=port, version="v1")
+        registry.configuration.publish("cart.json", "1")
+        run(token, "rules apply -", typed=_ALARM)
+        asking = "telemetry", "services"
+        wait_until(lambda: not run_forked(*asking, env=admin).returncode, node.said, 120)
+        steering = "default default/orders read,write", "default default/@orders/* config-publish"
+        owner = token_with(admin, "orders", *steering)
+        own = "default default/cart.json config-read,config-publish"
+        caller = token_with(admin, "cart", "default default/orders read", own)
+
+        (file := tmp_path / "cart.json").write_text("2")
+        run(caller, f"rollout start orders --config cart.json --file {file} --grace 1s")
+        assert "cart.json" in run(owner, "rollout promote orders", 1)
+        run(owner, "rollout abort orders")
+        assert "aborted" in run(owner, "rollout status orders --wait", 1)
+        assert registry.configuration.trial("cart.json") is None
+
+        assert "@orders/" in run(caller, "rollout start orders --to v2", 1)
+        hidden = run(owner, "rollout start orders --to v2 --fail-on ledger/few", 1)
+        assert "'read' for default/default/ledger" in hidden
+        run(owner, "rollout start orders --to v2 --steps confirm --grace 1s")
+        registry.register("orders", host="127.0.0.1", port=3, version="v2")
+        status = partial(run, caller, "rollout status orders")
+        wait_until(lambda: "promote" in status(), status)
+        for command in ("hold", "promote", "abort"):
+            assert "lacks the right" in run(caller, f"rollout {command} orders", 1)
+        run(owner, "rollout hold orders")
+        run(owner, "rollout abort orders")
+        assert "aborted" in run(owner, "rollout status orders --wait", 1)

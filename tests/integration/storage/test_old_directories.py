@@ -1,0 +1,194 @@
+"""Data directories of released versions still open; `scripts/keep_format.py` packs them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import signal
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.archives import extract
+from support.clusters import Cluster, is_whole, until_status
+from support.forked import run_forked
+from support.processes import NodeProcess, free_port
+from support.transacting import coordinator_of, working
+from support.waiting import wait_until
+
+import ssgovern
+from ssgovern import CheckState
+from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.wire.pb import transactions_pb2 as pb
+
+FORMATS = Path(__file__).resolve().parents[2] / "formats"
+PORTS = (17690, 17692, 17694)
+VERSIONS = sorted(path.name for path in FORMATS.iterdir() if path.is_dir())
+PROCESSES_PORT = 17680
+
+
+def unpack(version: str, name: str, target: Path) -> None:
+    extract(FORMATS / version / f"{name}.tar.xz", target)
+
+
+async def check_content(registry: ssgovern.Registry, version: str) -> None:
+    """Check that all data is present and writable."""
+    async with registry:
+        if version != "1":
+            # The first release had no configuration.
+            assert (await registry.config("orders.json", int)).value == 2
+            assert len(await registry.configuration.history("orders.json")) == 2
+        if int(version) >= 4:
+            kept = await registry.configuration.history("purged.yaml")
+            assert [each.version for each in kept] == [2]
+        if int(version) >= 3:
+            [checked] = await registry.get("checked")
+            ttl, http = checked.checks
+            assert (ttl.state, ttl.output) == (CheckState.WARNING, "slow")
+            assert (http.target, http.headers) == (f"http://127.0.0.1:{PORTS[0] + 1}/", {})
+            assert (await registry.report_check("checked", "c")).checks[0].output == ""
+        found = {each.id: each for each in await registry.get("orders")}
+        assert sorted(found) == ["a", "b"]
+        assert {each.weight for each in found.values()} == {50.0}
+        assert dict(found["a"].metadata) == {"lane": "gray"}
+        assert (found["a"].enabled, found["b"].enabled) == (True, False)
+        [leased] = await registry.get("billing")
+        assert leased.lease_ms == 3_600_000
+        await registry.update("orders", "a", weight=5.0, any_owner=True)
+        await registry.register("orders", port=9000, host="10.0.0.9", instance_id="new")
+        found = {each.id: each for each in await registry.get("orders")}
+        assert sorted(found) == ["a", "b", "new"]
+        assert found["a"].weight == 5.0
+
+
+def open_other_ports(node: NodeProcess) -> tuple[int, int]:
+    """Give a node a Consul and a Eureka port, and return them."""
+    consul, eureka = free_port(), free_port()
+    node.arguments += ("--consul-port", str(consul), "--eureka-port", str(eureka))
+    return consul, eureka
+
+
+def check_other_protocols(ports: tuple[int, int], version: str, token: str = "") -> None:
+    """Check the Consul key, and the fields that only the foreign documents hold."""
+
+    def get(port: int, path: str) -> Any:
+        headers = {"accept": "application/json"}
+        if token:
+            headers["authorization"] = f"Bearer {token}"
+        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)
+        bodies: list[bytes] = []
+
+        def is_answered() -> bool:
+            with urllib.request.urlopen(request, timeout=60) as answer:
+                bodies.append(answer.read())
+            return True
+
+        # Two other nodes can serve the SDK while this one is still starting.
+        wait_until(is_answered, lambda: f"an answer to {path}")
+        return json.loads(bodies[0])
+
+    if int(version) < 3:
+        return
+    consul, eureka = ports
+    [key] = get(consul, "/v1/kv/shop/limit")
+    assert (key["Value"], key["Flags"]) == ("NDI=", 7)
+    [entry] = get(consul, "/v1/health/service/stock?passing")
+    assert entry["Service"]["Tags"] == ["a,b"]
+    assert {each["CheckID"]: each["Notes"] for each in entry["Checks"]}["alive"] == "kept"
+    info = get(eureka, "/eureka/apps/USERS/e")["instance"]
+    assert info["homePageUrl"] == "http://users.example.com/home"
+    assert int(version) < 5 or info["metadata"]["tier"] == "gold"
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+    """An old directory keeps its instances, operator overrides, leases and access rules."""
+    unpack(version, "alone", tmp_path)
+    node = NodeProcess(tmp_path / "node-1")
+    ports = open_other_ports(node)
+    node.start()
+    try:
+        token = (tmp_path / "token").read_text()
+        registry = ssgovern.connect(node.address, token=token, timeout=60.0)
+        asyncio.run(check_content(registry, version))
+        check_other_protocols(ports, version, token)
+    finally:
+        node.kill()
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+    """Three nodes start from an older version's directories, at their original addresses."""
+    unpack(version, "three", tmp_path)
+    cluster = Cluster(
+        tmp_path, 3, place=lambda number, data: NodeProcess(data, port=PORTS[number - 1])
+    )
+    ports = open_other_ports(cluster.nodes[2])
+    cluster.start()
+    try:
+        addresses = cluster.addresses
+        asyncio.run(check_content(ssgovern.connect(addresses, timeout=60.0), version))
+        check_other_protocols(ports, version)
+    finally:
+        cluster.kill()
+
+
+@pytest.mark.parametrize("version", [each for each in VERSIONS if int(each) >= 3])
+def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+    """Both processes find their shards, and each stored rule still means what its text says."""
+    unpack(version, "processes", tmp_path)
+    arguments = ("--processes", "2", "--node-name", "n1", "--node-machine", "box")
+    machine = NodeProcess(tmp_path / "machine", *arguments, port=PROCESSES_PORT)
+
+    async def check() -> None:
+        async with ssgovern.connect(machine.address, timeout=60.0) as registry:
+            for number in range(8):
+                assert [each.port for each in await registry.get(f"s{number}")] == [80]
+            nodes = (await until_status(registry, is_whole(2))).nodes
+            assert [(each.node_id, each.machine) for each in nodes] == [(1, "box"), (10_001, "box")]
+            store = RuleStore(registry)
+            stored = await store.stored()
+            kinds = {"route", "lane", "call", "limit", "breaker", "switch", "alarm"}
+            assert {each.name.kind for each in stored} >= kinds
+            for each in stored:
+                assert each.document == (await store.check(each.version.text)).document
+
+    machine.start()
+    try:
+        asyncio.run(check())
+    finally:
+        machine.kill(signal.SIGTERM)
+
+
+@pytest.mark.parametrize("version", [each for each in VERSIONS if int(each) >= 5])
+def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
+    """Unfinished transactions keep their locks and end; `fsck` and `wal` read their entries."""
+    unpack(version, "transactions", tmp_path)
+    data_dir = str(tmp_path / "node-1")
+    assert run_forked("fsck", "--data-dir", data_dir).returncode == 0
+    records = run_forked("wal", "inspect", data_dir, "--records").stdout
+    assert "joined by db, with 1 locks" in records
+    node = NodeProcess(tmp_path / "node-1")
+
+    async def check() -> None:
+        async with ssgovern.connect(node.address, timeout=60.0) as registry:
+            coordinator = coordinator_of(registry)
+            [locked] = await coordinator.listings("locks", limit=10)
+            assert sorted(each.row for each in locked.locks) == ["snapshot:1", "wal:1"]
+            [listing] = await coordinator.listings("list", limit=10)
+            assert listing.total == 8
+            for name in ("snapshot", "wal") if int(version) >= 6 else ():
+                outcome = await registry.transaction_outcome(f"{name}-answered")
+                assert outcome.results == {"card": "charge"}
+            async with working(registry, "db", "stock") as orders:
+                for each in listing.transactions:
+                    status = await coordinator.status(each.status.id, wait_s=30)
+                    assert status.state in (pb.COMMITTING, pb.COMMITTED, pb.UNDONE)
+            assert orders.count("undo db") == 2
+
+    node.start()
+    try:
+        asyncio.run(check())
+    finally:
+        node.kill()

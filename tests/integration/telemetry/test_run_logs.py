@@ -1,0 +1,110 @@
+"""`ss-govern run` reports its program's output, log files, process and machine."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.forked import run_forked
+from support.processes import free_port
+from support.telemetry import CollectorProcess, Watched
+from support.waiting import wait_until
+
+PROGRAM = """
+import logging, sys, ssgovern.wsgi
+logging.basicConfig(level="INFO")
+logging.getLogger("ssgovern").setLevel("ERROR")
+for number in range(300):
+    print("line", number)
+sys.stdout.flush()
+with open("app.log", "wb") as file:
+    file.write('{"level":"warn","msg":"库存不足","order":7}\\n'.encode("gbk"))
+app = ssgovern.wsgi.govern(lambda _, start: start("200 OK", []) and [], service="shop")
+list(app({"REQUEST_METHOD": "GET", "PATH_INFO": "/"}, lambda *_: None))
+input()
+logging.info("only printed")
+logging.error("sent by the SDK")
+1 / 0
+"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+    place = tmp_path_factory.mktemp("node")
+    with ExitStack() as stack:
+        node = Watched(stack, place)
+        collector = CollectorProcess(place / "telemetry", node.node.address, log=place / "c.log")
+        collector.start()
+        stack.callback(collector.kill)
+        node.collectors(1)
+        yield node
+
+
+def run(server: str, program: str, *options: str, **streams: Any) -> subprocess.Popen[bytes]:
+    command = [sys.executable, "-m", "ssgovern.cli.main", "run", "shop", "-p", str(free_port())]
+    environ = {"SS_GOVERN_REPORT": "on", "SS_GOVERN_SERVER": server}
+    return subprocess.Popen(
+        [*command, *options, "--", sys.executable, "-c", program],
+        env={**os.environ, **environ, "SS_GOVERN_REPORT_INTERVAL": "0.5"},
+        **streams,
+    )
+
+
+def test_every_line_arrives_once_and_in_order(node: Watched, tmp_path: Path) -> None:
+    """Output, a file, the last words of a crash and the SDK's own line each arrive once."""
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with run(node.node.address, PROGRAM, "--log-file", "*.log", cwd=tmp_path, **pipes) as process:
+
+        def has_figures() -> bool:
+            samples = [s for each in node.get("runtimes")["runtimes"] for s in each["samples"]]
+            return bool(node.get("machines")["machines"]) and any(
+                each["name"].startswith("cpython.") for each in samples
+            )
+
+        wait_until(has_figures, lambda: node.get("runtimes"))
+        output, errors = process.communicate(b"\n", 60)
+    printed = [f"line {number}" for number in range(300)]
+    assert (process.returncode, output.decode().splitlines()) == (1, printed)
+    assert b"INFO:root:only printed\nERROR:root:sent by the SDK\nTraceback" in errors
+    lines = node.get("logs?limit=1000")["logs"][::-1]
+    assert [each["body"] for each in lines if each["body"].startswith("line")] == printed
+    others = {each["body"][:22]: each for each in lines if not each["body"].startswith("line")}
+    assert len(lines) == 304, others
+    assert {body: each["level"] for body, each in others.items()} == {
+        "库存不足": "warning",
+        "INFO:root:only printed": "info",
+        "sent by the SDK": "error",
+        "Traceback (most recent": "error",
+    }
+    assert others["库存不足"]["attributes"]["order"] == "7"
+
+    def shown(*arguments: str) -> list[str]:
+        done = run_forked("telemetry", *arguments, "-s", node.node.address)
+        return [" ".join(each.split()) for each in done.stdout.splitlines()]
+
+    assert shown("exceptions")[1].startswith("ZeroDivisionError 1 ")
+    assert sum(int(each.split()[2]) for each in shown("logs", "--histogram")[1:]) == 304
+    assert [each[-8:] for each in shown("logs", "LINE", "29", "--limit", "2")] == printed[-2:]
+    before, hit, after, _ = shown("logs", '"line 100"', "--context", "1")
+    assert (before[-2:], hit[0], after[-3:]) == ("99", ">", "101")
+
+
+def test_a_terminal_stays_one_and_nothing_waits_for_a_collector() -> None:
+    """Without any server, more output than all buffers hold reaches the terminal unchanged."""
+    program = (
+        "import sys; print(sys.stdout.isatty()); sys.stdout.write(('x' * 99 + '\\n') * 200_000)"
+    )
+    screen, terminal = os.openpty()
+    with run(f"127.0.0.1:{free_port()}", program, stdout=terminal) as process:
+        os.close(terminal)
+        wanted, shown = b"True\r\n" + (b"x" * 99 + b"\r\n") * 200_000, bytearray()
+        while len(shown) < len(wanted):
+            shown += os.read(screen, 1 << 16)
+    os.close(screen)
+    assert (process.returncode, shown == wanted) == (0, True)

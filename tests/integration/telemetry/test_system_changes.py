@@ -1,0 +1,145 @@
+"""The list of changes on a real node with access control, and without a collector."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+from collections.abc import Iterator
+from typing import Any
+
+import httpx
+import pytest
+from support.forked import run_forked
+from support.processes import NodeProcess, free_port
+
+import ssgovern
+import ssgovern.blocking
+from ssgovern import Instance
+from ssgovern.client.operating.access import AccessAdministration
+
+pytestmark = pytest.mark.slow
+
+SWITCH = "kind: switch\nservice: pay\nrules:\n- {name: shed, on: %s}\n"
+
+
+class Changing:
+    """A node, and an admin's ways to use it."""
+
+    def __init__(self, node: NodeProcess, http_port: int, token: str) -> None:
+        self.node, self.token = node, token
+        self.url = f"http://127.0.0.1:{http_port}"
+
+    def client(self, namespace: str, name: str = "admin") -> ssgovern.blocking.Registry:
+        return ssgovern.blocking.connect(
+            self.node.address, token=self.token, namespace=namespace, client_name=name, timeout=60
+        )
+
+    def run(self, line: str) -> str:
+        _, noun, *rest = shlex.split(line)
+        at = 1 if noun in ("config", "rules") else 0
+        done = run_forked(
+            noun, *rest[:at], "-s", self.node.address, "--token", self.token, *rest[at:]
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def get(self, path: str, token: str = "", **query: str) -> httpx.Response:
+        headers = {"authorization": f"Bearer {token or self.token}"}
+        return httpx.get(
+            self.url + path, params=query, headers=headers, trust_env=False, timeout=60
+        )
+
+    def changes(self, token: str = "", **query: str) -> list[dict[str, Any]]:
+        answer = self.get("/api/v1/system-changes", token, **query).json()
+        assert answer["missing"] == []
+        return list(answer["changes"])
+
+
+@pytest.fixture(scope="module")
+def changing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Changing]:
+    data, port = tmp_path_factory.mktemp("changes") / "data", free_port()
+    token = json.loads(run_forked("access", "init", "-d", str(data), "--json").stdout)["token"]
+    node = NodeProcess(data, "--http-port", str(port))
+    node.start()
+    try:
+        yield Changing(node, port, token)
+    finally:
+        node.kill()
+
+
+def test_each_kind_is_listed_and_its_command_undoes_it(changing: Changing) -> None:
+    """Configuration, a deletion, a switch, a deployment and a weight, all in another namespace."""
+    with changing.client("prod") as registry:
+        items = registry.configuration
+        for name in ("@pay/it's.yaml", "@pay/gone.yaml", "@other/a.yaml"):
+            items.publish(name, "timeout: 5\n")
+        items.publish("@pay/ssg-rules.switch.yaml", SWITCH % "false")
+        registry.register_all([("pay", Instance(id="old", host="127.0.0.2", port=1, version="v1"))])
+        registry.register_all([("pay", Instance(id="new", host="127.0.0.2", port=2, version="v2"))])
+        items.publish("@pay/it's.yaml", "timeout: 0\n", comment="faster")
+        items.delete("@pay/gone.yaml")
+        items.publish("@pay/ssg-rules.switch.yaml", SWITCH % "true")
+        changing.run("ss-govern update pay old --weight 7 -n prod")
+
+        found = {each["text"]: each for each in changing.changes(namespace="prod", service="pay")}
+        assert not any("other" in text for text in found)
+        assert not found["version v1 started"]["undo_command"]
+        assert found["@pay/it's.yaml #1 published"]["is_superseded"]
+        for text, kind in (
+            ("old weight 100 → 7", "operator"),
+            ("pay.switch #2 published", "switch"),
+            ("@pay/gone.yaml #2 deleted", "configuration"),
+            ("@pay/it's.yaml #2 published", "configuration"),
+            ("version v2 started", "deployment"),
+        ):
+            assert found[text]["kind"] == kind
+            assert changing.get(*found[text]["path"].split("?")[:1]).status_code == 200
+            changing.run(found[text]["undo_command"])
+
+        assert (
+            items.get("@pay/it's.yaml").text == items.get("@pay/gone.yaml").text == "timeout: 5\n"
+        )
+        assert items.get("@pay/ssg-rules.switch.yaml").text == SWITCH % "false"
+        states = {each.id: (each.weight, each.enabled) for each in registry.get("pay")}
+        assert states == {"old": (100, True), "new": (100, False)}
+    listed = changing.run("ss-govern changes pay -n prod")
+    assert "new disabled" in listed
+    assert "ss-govern update pay new --enable -n prod" in listed
+    assert changing.changes(namespace="prod", since="2h", until="1h") == []
+
+
+def test_a_shared_item_concerns_its_readers_and_its_namesake(changing: Changing) -> None:
+    """A service's list has the shared items that it follows or that bear its name, and no more."""
+    with changing.client("shared", "cart") as registry:
+        for name in ("db.yaml", "cart-prod.yaml", "cart-api.yaml", "mail.yaml"):
+            registry.configuration.publish(name, "a: 1\n")
+        registry.register_all([("cart-api", Instance(id="a", host="127.0.0.2", port=1))])
+        registry.config("db.yaml")
+        found = changing.changes(namespace="shared", service="cart")
+        assert {each["item"] for each in found} == {"db.yaml", "cart-prod.yaml"}
+        tab = changing.get("/config", ns="shared", service="cart").text
+        assert "/config/shared/default/db.yaml" in tab
+        assert "mail.yaml" not in tab
+
+
+def test_a_reader_of_one_service_sees_only_its_rules(changing: Changing) -> None:
+    """Names and comments of configuration need `config-read`; other services stay hidden."""
+
+    async def token() -> str:
+        async with ssgovern.connect(changing.node.address, token=changing.token) as registry:
+            access = AccessAdministration(registry)
+            await access.set_role("pay", [("few", "pay", ["read"])])
+            return (await access.create_token(roles=["pay"])).token
+
+    with changing.client("few") as registry:
+        registry.configuration.publish("@pay/bank.yaml", "a: 1\n")
+        registry.configuration.publish("@pay/ssg-rules.switch.yaml", SWITCH % "true")
+        registry.register_all([("hidden", Instance(id="a", host="127.0.0.2", port=1))])
+        reader = asyncio.run(token())
+        found = changing.changes(reader, namespace="few")
+    assert [each["text"] for each in found] == ["pay.switch #1 published"]
+    page = changing.get("/telemetry/changes", reader, ns="few", service="pay").text
+    assert "pay.switch #1" in page
+    for hidden in ("bank.yaml", "tab-config", "tab-logs", 'hx-post="/do/config'):
+        assert hidden not in page

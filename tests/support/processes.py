@@ -1,0 +1,111 @@
+"""A node in its own process, on a port that is stable across restarts."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import secrets
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from support.forked import ForkedCommand
+
+EXIT_S_MAX = 60.0
+
+
+_PORTS = [each for each in range(20_000, 32_000) if each // 1000 % 2 == 0]
+"""Below the ephemeral port range, so that a restarted node finds its port free.
+
+Every other thousand is left out, because a Nacos port also takes the port 1000 above it, for gRPC.
+"""
+_WORKERS = 4
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % _WORKERS
+_ports = itertools.cycle(_PORTS[_WORKER::_WORKERS])
+# Start at a random port, so that two runs on one machine do not hand out the same ones.
+for _ in range(secrets.randbelow(len(_PORTS))):
+    next(_ports)
+
+
+def free_port() -> int:
+    """Return a free port that will not be handed out again soon."""
+    for port in _ports:
+        with socket.socket() as probe:
+            # Ignore lingering connections, as servers do.
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            with suppress(OSError):
+                probe.bind(("127.0.0.1", port))
+                return port
+    raise AssertionError("the ports of a cycle do not end")
+
+
+class NodeProcess:
+    """`ss-govern server` as anyone would start it; may be killed and started again."""
+
+    def __init__(
+        self,
+        data_dir: Path,
+        *arguments: str,
+        host: str = "127.0.0.1",
+        port: int = 0,
+        launcher: tuple[str, ...] = (),
+        log: Path | None = None,
+    ) -> None:
+        self.data_dir = data_dir
+        self.arguments = arguments
+        self.host = host
+        self.port = port or free_port()
+        self.address = f"{host}:{self.port}"
+        self.log = log or data_dir.with_suffix(".log")
+        """The node's output, across restarts."""
+        self.launcher = launcher
+        """A command prefix that execs its arguments. Any, even `env`, gives a fresh interpreter."""
+        self._process: subprocess.Popen[bytes] | ForkedCommand | None = None
+
+    def start(self) -> None:
+        """Start the node without waiting until it serves."""
+        arguments = (
+            *("server", "--data-dir", str(self.data_dir)),
+            *("--listen-host", self.host, "--listen-port", str(self.port)),
+            *self.arguments,
+        )
+        with self.log.open("ab") as log:
+            if not self.launcher:
+                self._process = ForkedCommand(arguments, stderr=log)
+                return
+            self._process = subprocess.Popen(
+                [*self.launcher, sys.executable, "-m", "ssgovern.cli.main", *arguments],
+                stdout=subprocess.DEVNULL,
+                stderr=log,
+            )
+
+    @property
+    def pid(self) -> int:
+        assert self._process is not None, "it does not run"
+        return self._process.pid
+
+    def send(self, number: signal.Signals) -> None:
+        """Send a signal, if it runs."""
+        if self._process is not None:
+            self._process.send_signal(number)
+
+    def kill(self, number: signal.Signals = signal.SIGKILL) -> int | None:
+        """Send a signal and wait for its end; return its exit code."""
+        process, self._process = self._process, None
+        if process is None:
+            return None
+        process.send_signal(number)
+        return process.wait(EXIT_S_MAX)
+
+    def ended(self) -> int:
+        """Wait until it ends by itself; return its exit code."""
+        process, self._process = self._process, None
+        assert process is not None, "it was not started"
+        return process.wait(EXIT_S_MAX)
+
+    def said(self) -> str:
+        """Return the node's output so far, across restarts."""
+        return self.log.read_text() if self.log.exists() else ""
