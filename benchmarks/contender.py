@@ -25,8 +25,8 @@ HOST = "127.0.0.1"
 Address = tuple[str, int]
 START_S_MAX = 60.0
 STOP_S_MAX = 20.0
-_ports = itertools.cycle(random.sample(range(10_000, 20_000), 1_000))
-"""Below the kernel's ephemeral ports, which any outgoing connection can occupy."""
+_ports = itertools.cycle(random.sample(range(10_000, 16_000), 1_000))
+"""Below the ports of the tests, and those that any outgoing connection can occupy."""
 
 
 class StartError(RuntimeError):

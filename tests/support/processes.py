@@ -2,44 +2,15 @@
 
 from __future__ import annotations
 
-import itertools
-import os
-import secrets
 import signal
-import socket
 import subprocess
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 from support.forked import ForkedCommand
+from support.ports import free_port
 
 EXIT_S_MAX = 60.0
-
-
-_PORTS = [each for each in range(20_000, 32_000) if each // 1000 % 2 == 0]
-"""Below the ephemeral port range, so that a restarted node finds its port free.
-
-Every other thousand is left out, because a Nacos port also takes the port 1000 above it, for gRPC.
-"""
-_WORKERS = 4
-_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % _WORKERS
-_ports = itertools.cycle(_PORTS[_WORKER::_WORKERS])
-# Start at a random port, so that two runs on one machine do not hand out the same ones.
-for _ in range(secrets.randbelow(len(_PORTS))):
-    next(_ports)
-
-
-def free_port() -> int:
-    """Return a free port that will not be handed out again soon."""
-    for port in _ports:
-        with socket.socket() as probe:
-            # Ignore lingering connections, as servers do.
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            with suppress(OSError):
-                probe.bind(("127.0.0.1", port))
-                return port
-    raise AssertionError("the ports of a cycle do not end")
 
 
 class NodeProcess:

@@ -494,7 +494,7 @@ def test_log_files_of_a_node(tmp_path: Path) -> None:
 
 def test_the_demonstration_runs_by_itself(tmp_path: Path) -> None:
     """The demo verifies its own claims and leaves no process running."""
-    done = run_fresh("demo", "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
+    done = run_fresh("demo", "--exit", "-d", str(tmp_path / "demo"), "-p", str(free_port(10)))
     assert done.returncode == 0, done.stdout + done.stderr
     assert "The watcher was notified after" in done.stdout
     assert "Everything is still there: 4 instances" in done.stdout
@@ -505,7 +505,7 @@ def test_the_demonstration_stays_until_ctrl_c(
     start: Callable[..., Running], tmp_path: Path
 ) -> None:
     """The demo suggests commands, reports killed processes, and cleans up on Ctrl-C."""
-    demo = start("demo", "-d", str(tmp_path / "demo"), "-p", "0")
+    demo = start("demo", "-d", str(tmp_path / "demo"), "-p", str(free_port(10)))
     kill = demo.line_with("kill -9 ")
     while "# kill orders" not in kill:
         kill = demo.line_with("kill -9 ")

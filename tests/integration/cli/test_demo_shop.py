@@ -26,7 +26,7 @@ def is_running(process: psutil.Process) -> bool:
 def test_the_shop_tells_its_story_and_leaves_no_process(tmp_path: Path) -> None:
     """Each scene has its effect, the links work, the topology is right, and kill -9 ends it all."""
     log = tmp_path / "demo.log"
-    port = free_port()
+    port = free_port(30)
     with socket.socket() as busy, log.open("wb") as output:
         # The console's usual port; if another program has it, that is as good.
         with suppress(OSError):

@@ -22,7 +22,14 @@ TIMEOUT_S = 180.0
 def test_the_demonstration_of_a_cluster_loses_nothing(nodes: int, tmp_path: Path) -> None:
     """The cluster demo kills a primary, verifies that nothing is lost, and cleans up."""
     done = run_forked(
-        "demo", "--nodes", str(nodes), "--exit", "-d", str(tmp_path / "demo"), "-p", "0"
+        "demo",
+        "--nodes",
+        str(nodes),
+        "--exit",
+        "-d",
+        str(tmp_path / "demo"),
+        "-p",
+        str(free_port(10 * nodes - 1)),
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "another node took over" in done.stdout

@@ -24,8 +24,8 @@ SERVICES = [f"service-{number}" for number in range(24)]
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[NodeProcess]:
-    # The processes use the following ports too, so they get an address that no other test uses.
-    machine = NodeProcess(tmp_path / "machine", host="127.0.15.1", port=free_port())
+    # The processes use the following ports too.
+    machine = NodeProcess(tmp_path / "machine", host="127.0.15.1", port=free_port(10))
     yield machine
     machine.kill(signal.SIGTERM)
 

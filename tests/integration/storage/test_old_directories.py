@@ -6,6 +6,7 @@ import asyncio
 import json
 import signal
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ import pytest
 from support.archives import extract
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
+from support.ports import fixed_ports
 from support.processes import NodeProcess, free_port
 from support.transacting import coordinator_of, working
 from support.waiting import wait_until
@@ -26,6 +28,12 @@ FORMATS = Path(__file__).resolve().parents[2] / "formats"
 PORTS = (17690, 17692, 17694)
 VERSIONS = sorted(path.name for path in FORMATS.iterdir() if path.is_dir())
 PROCESSES_PORT = 17680
+
+
+@pytest.fixture(autouse=True)
+def _stored_ports() -> Iterator[None]:
+    with fixed_ports(PROCESSES_PORT):
+        yield
 
 
 def unpack(version: str, name: str, target: Path) -> None:

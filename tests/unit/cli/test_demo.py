@@ -7,6 +7,7 @@ import socket
 from pathlib import Path
 
 import pytest
+from support.ports import free_port
 
 from ssgovern.cli.demo import shop
 from ssgovern.cli.demo.cluster import NODES_MAX, configurations
@@ -33,19 +34,11 @@ def test_any_number_of_nodes_is_one_cluster(count: int, tmp_path: Path) -> None:
         assert node.advertised(port) == f"{HOST}:{port}"
 
 
-def _are_free(first: int, count: int) -> bool:
-    try:
-        free_ports(first, count)
-    except ConfigError:
-        return False
-    return True
-
-
 def test_requested_ports_are_used_or_reported_busy() -> None:
     """Ports are assigned ten apart, and the demo fails if one is in use."""
-    # Below the ports that the OS hands out, so that no other test's connection can hold one.
-    first = next(port for port in range(9_000, 10_000, 20) if _are_free(port, 2))
+    first = free_port(11)
     with socket.socket() as taken:
+        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         taken.bind((HOST, first + 10))
         taken.listen()
         with pytest.raises(ConfigError, match="in use"):
