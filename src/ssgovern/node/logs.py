@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import queue
 import sys
 from datetime import UTC, datetime
 from logging.handlers import RotatingFileHandler
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from ssgovern.errors import ConfigError
+from ssgovern.runtime.threads import NativeThread
 
 if TYPE_CHECKING:
     from ssgovern.node.config.keys import LogConfig
@@ -30,6 +32,8 @@ _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", 
 _COLOURS = {"DEBUG": "2", "INFO": "32", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
 _LOUD_LIBRARIES = ("asyncio", "httpcore", "httpx")
 """Libraries that are limited to warnings and above."""
+_QUEUED_LINES_MAX = 10_000
+_CLOSE_S = 5.0
 
 
 class LogSetup:
@@ -65,7 +69,7 @@ def set_up_logs(config: LogConfig, stream: TextIO | None = None, *, node: int = 
     """
     level = logging.getLevelNamesMapping()[config.level.upper()]
     if config.style == "files":
-        return LogSetup(_file_handlers(config), level)
+        return LogSetup((_BackgroundFiles(_file_handlers(config)),), level)
     out = sys.stderr if stream is None else stream
     handler = logging.StreamHandler(out)
     handler.setFormatter(
@@ -84,6 +88,43 @@ class _NodeLabel(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         record.logged_by = self._node
         return True
+
+
+class _BackgroundFiles(logging.Handler):
+    """Writes the files in a thread. While their folder hangs, excess lines are only counted."""
+
+    def __init__(self, files: tuple[logging.Handler, ...]) -> None:
+        super().__init__()
+        self.setFormatter(LineFormatter(colours=False, date=True))
+        self._files = files
+        self._lines: queue.SimpleQueue[tuple[int, str] | None] = queue.SimpleQueue()
+        self._dropped = 0
+        self._thread = NativeThread(self._write, "log files")
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if self._lines.qsize() >= _QUEUED_LINES_MAX:
+            self._dropped += 1
+            return
+        if self._dropped:
+            self._lines.put((logging.ERROR, f"{self._dropped} lines are lost: log.dir was slow"))
+            self._dropped = 0
+        try:
+            self._lines.put((record.levelno, self.format(record)))
+        except Exception:  # noqa: BLE001 - as in every handler, a bad record must not raise
+            self.handleError(record)
+
+    def close(self) -> None:
+        self._lines.put(None)
+        self._thread.join(_CLOSE_S)
+        super().close()
+
+    def _write(self) -> None:
+        for level, line in iter(self._lines.get, None):
+            for file in self._files:
+                if level >= file.level:
+                    file.emit(logging.makeLogRecord({"msg": line}))
+        for file in self._files:
+            file.close()
 
 
 def _file_handlers(config: LogConfig) -> tuple[logging.Handler, ...]:
@@ -108,8 +149,6 @@ def _file_handlers(config: LogConfig) -> tuple[logging.Handler, ...]:
             key="log.dir",
         ) from error
     errors.setLevel(logging.ERROR)
-    for handler in (everything, errors):
-        handler.setFormatter(LineFormatter(colours=False, date=True))
     return everything, errors
 
 

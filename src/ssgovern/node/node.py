@@ -38,6 +38,7 @@ from ssgovern.model import (
     SHARDS,
     NodeId,
 )
+from ssgovern.model.hosts import parse_address
 from ssgovern.node.access import cluster as access_cluster
 from ssgovern.node.access.audit_log import AuditLog
 from ssgovern.node.access.commands import AccessCommands, Requester
@@ -301,7 +302,9 @@ class Node:
             # certificate library.
             from ssgovern.node.tls.ports import NodeTls
 
-            self.tls = NodeTls(self._config.tls, self._runtime.wall_ms)
+            config = self._config
+            host = parse_address(config.advertised(1)).host if config.is_clustered else ""
+            self.tls = NodeTls(config.tls, self._runtime.wall_ms, host)
             self.tls.start()
 
     def _own_client(

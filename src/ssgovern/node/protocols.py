@@ -105,10 +105,12 @@ def _context(
     accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
     tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)
     tls = None
-    if node.tls is not None:
+    if (own := node.tls) is not None:
         files = config.tls
         is_mutual = files.client_auth == "required"
-        tls = PortTls(node.tls.listener, files.cert, files.key, files.ca, is_mutual)
+        tls = PortTls(
+            own.listener, files.cert, files.key, files.ca, is_mutual, lambda: own.material.http2
+        )
     return ProtocolContext(
         name,
         backend,

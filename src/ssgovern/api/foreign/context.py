@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -36,6 +37,8 @@ class PortTls(NamedTuple):
     key: str
     ca: str
     requires_client_certificate: bool
+    http2: Callable[[], ssl.SSLContext]
+    """Returns the present context for a listener that offers HTTP/2, as gRPC requires."""
 
 
 @dataclass(slots=True)

@@ -19,6 +19,7 @@ from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.settings import secret_keys
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import ServiceKey
+from ssgovern.runtime.file_reader import FileReader
 from ssgovern.text import decode_text
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -59,8 +60,8 @@ class Keys:
         """`text` holds the keys in hexadecimal; `random_bytes` supplies nonces."""
         self._file = file
         self._random_bytes = random_bytes
-        self._keys = _parsed(text)
-        self._file_stamp = self._stat_file()
+        self._text, self._keys = text, _parsed(text)
+        self._reader = FileReader(Path(file).read_bytes)
         self.fault = ""
         """Why the file's present content is not in use; empty if it is."""
 
@@ -130,30 +131,20 @@ class Keys:
 
     def _maybe_reload(self) -> None:
         """Reload the file if it changed. An invalid or empty file leaves the keys unchanged."""
-        stamp = self._stat_file()
-        if stamp == self._file_stamp:
+        if not self._file:
             return
-        self._file_stamp = stamp
         try:
-            found = _parsed(secret_keys(decode_text(Path(self._file).read_bytes())))
+            text = secret_keys(decode_text(self._reader.read()))
         except (OSError, ValueError) as error:
             why = error.strerror if isinstance(error, OSError) else "expected 64 hex digits a line"
-            self.fault = f"{self._file}: {why}"
-            _logger.error("%s: keeping the previous keys", self.fault)
+            if self.fault != (fault := f"{self._file}: {why}"):
+                self.fault = fault
+                _logger.error("%s: keeping the previous keys", fault)
             return
-        self.fault = "" if found else f"{self._file} is empty"
-        if found:
-            self._keys = found
-            _logger.info("reloaded the keys for secrets: %s", ", ".join(found))
-
-    def _stat_file(self) -> tuple[int, int]:
-        if not self._file:
-            return 0, 0
-        try:
-            found = Path(self._file).stat()
-        except OSError:
-            return 0, 0
-        return found.st_mtime_ns, found.st_size
+        self.fault = "" if text else f"{self._file} is empty"
+        if text and text != self._text:
+            self._text, self._keys = text, _parsed(text)
+            _logger.info("reloaded the keys for secrets: %s", ", ".join(self._keys))
 
 
 def _parsed(text: str) -> dict[str, _Key]:

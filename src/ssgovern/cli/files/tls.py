@@ -84,7 +84,6 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
     now = datetime.datetime.now(datetime.UTC)
     made: list[Path] = []
     try:
-        out.mkdir(parents=True, exist_ok=True, mode=0o700)
         authority = _authority(out, now, made)
         for names in hosts:
             each = [host.strip() for host in names.split(",") if host.strip()]
@@ -122,6 +121,14 @@ def _authority(out: Path, now: datetime.datetime, made: list[Path]) -> Certified
     cert, key = out / "ca.pem", out / "ca.key"
     if cert.exists() and key.exists():
         return CertifiedKey(cert.read_bytes(), key.read_bytes())
+    if out.resolve().name == "operator" or (out / "cluster.json").exists() or cert.exists():
+        raise ConfigError(
+            f"{(key if cert.exists() else cert).absolute()} does not exist, and a running cluster"
+            " would reject the certificates of a new CA: name the folder `operator` that `cluster"
+            " init` wrote. If it is lost, see `ss-govern cluster init --help` for --rebuild-from"
+        )
+    out.mkdir(parents=True, exist_ok=True, mode=0o700)
+    click.echo(f"created a NEW CA, which no running node or client trusts: {cert}", err=True)
     authority = make_ca("ss-govern test CA", now)
     made.append(_write(out, "ca", authority))
     return authority

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -16,6 +18,7 @@ from ssgovern.node.health.redaction import scrubbed, settings_of
 from ssgovern.node.membership import identity
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.membership.cluster_secrets import is_weak
+from ssgovern.runtime.file_reader import in_thread
 from ssgovern.wire.pb import health_pb2 as pb
 from ssgovern.wire.pb import native_pb2
 
@@ -27,6 +30,7 @@ if TYPE_CHECKING:
     from ssgovern.transport.descriptors import Descriptors
 
 _SLOW_WRITE_S = 0.1
+_FILES_S = 5.0
 _LATELY_MS = 600_000
 
 
@@ -38,6 +42,8 @@ class ProcessSources:
     metrics: Callable[[], str] = str
     reread: Callable[[], ServerConfig] | None = None
     """Loads the configuration as a restart would."""
+    reading: Future[pb.MachineFacts] | None = None
+    """The latest look at the operator's files. Callers share it while a folder hangs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +81,7 @@ class OwnFacts:
         for capability, add in with_component(lambda each: each.facts):
             add(self.server.services[capability.name], facts)
         if is_thorough:
-            facts.machine.CopyFrom(self._machine(settings))
+            facts.machine.CopyFrom(await self._machine(settings))
         if depth >= pb.HEALTH_BUNDLE:
             facts.metrics = self.process.metrics()
             facts.warnings.extend(self.process.warnings)
@@ -100,8 +106,8 @@ class OwnFacts:
                 not_after_ms=int(each.not_after.timestamp() * 1000),
             )
 
-    def _machine(self, settings: dict[str, str]) -> pb.MachineFacts:
-        found, times = machine.describe(self.config, settings), self.write_times
+    async def _machine(self, settings: dict[str, str]) -> pb.MachineFacts:
+        found, times = pb.MachineFacts(), self.write_times
         found.log_writes = times.count
         found.log_writes_slow = sum(times.counts[bisect_left(times.bounds, _SLOW_WRITE_S) + 1 :])
         found.connections_refused = self.descriptors.turned_away
@@ -112,6 +118,17 @@ class OwnFacts:
             for refusals in (self.cluster.acceptor.refusals, self.cluster.refused_registrations):
                 found.rejected_nodes.update(refusals.recent())
                 found.rejected_causes.update(refusals.causes())
+        process = self.process
+        if process.reading is None or process.reading.done():
+            process.reading = in_thread(lambda: self._read_files(settings), "facts")
+        try:
+            found.MergeFrom(await asyncio.wait_for(asyncio.wrap_future(process.reading), _FILES_S))
+        except TimeoutError:
+            found.configuration_fault = "a folder with this node's files does not respond"
+        return found
+
+    def _read_files(self, settings: dict[str, str]) -> pb.MachineFacts:
+        found = machine.describe(self.config, settings)
         if self.process.reread is None:
             return found
         try:

@@ -18,6 +18,7 @@ from ssgovern import limits
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.node.config import values
 from ssgovern.node.config.keys import SECRET_ALLOWED, ServerConfig
+from ssgovern.runtime.file_reader import FileReader
 from ssgovern.text import decode_text
 
 log = logging.getLogger("ssgovern.node")
@@ -75,6 +76,7 @@ class ClusterSecrets:
         self.on_change: Callable[[Secrets], None] = lambda _: None
         self._applied = " ".join(map(bytes.decode, self.accepted))
         self._seen = (self._applied, "")
+        self._reader = FileReader(self._read)
 
     def __repr__(self) -> str:
         return f"<ClusterSecrets {self.marks}>"
@@ -92,7 +94,11 @@ class ClusterSecrets:
 
     def poll(self) -> None:
         """Check the file and apply a change once two consecutive polls read the same content."""
-        seen = self._read()
+        try:
+            seen = self._reader.read()
+        except TimeoutError as error:
+            self.fault = f"cannot be read: {error.strerror}"
+            return
         if seen != self._seen:
             self._seen = seen
             return

@@ -135,9 +135,7 @@ def issue(
     A node certificate also permits client authentication, because nodes dial each other. Raises
     InvalidArgumentError.
     """
-    ca_cert = x509.load_pem_x509_certificate(ca.cert)
-    ca_key = serialization.load_pem_private_key(ca.key, None)
-    assert isinstance(ca_key, ec.EllipticCurvePrivateKey), "make_ca generates EC keys"
+    ca_cert, ca_key = _signer(ca)
     key = ec.generate_private_key(ec.SECP256R1())
     ends = min(now + datetime.timedelta(days=days), ca_cert.not_valid_after_utc)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -160,6 +158,24 @@ def issue(
             x509.SubjectAlternativeName([_general_name(host) for host in hosts]), critical=False
         )
     return _to_pem(builder.sign(ca_key, hashes.SHA256()), key)
+
+
+def _signer(ca: CertifiedKey) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    """Return the key and its certificate. During a change of the CA, the file holds several."""
+    try:
+        key = serialization.load_pem_private_key(ca.key, None)
+        certificates = x509.load_pem_x509_certificates(ca.cert)
+    except (ValueError, TypeError):
+        raise InvalidArgumentError("ca.pem or ca.key is not an unencrypted PEM file") from None
+    matching = [each for each in certificates if each.public_key() == key.public_key()]
+    if not matching:
+        raise InvalidArgumentError(
+            "ca.key is not the key of any certificate in ca.pem, so no client would accept what it"
+            " signs: after a change of the CA, replace both files"
+        )
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise InvalidArgumentError("ca.key is not an EC key: issue certificates with your own CA")
+    return max(matching, key=lambda each: each.not_valid_after_utc), key
 
 
 def write_pem(made: CertifiedKey, cert: Path, key: Path) -> None:

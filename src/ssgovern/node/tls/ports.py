@@ -15,6 +15,7 @@ import ssl
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ssgovern import limits
@@ -22,6 +23,7 @@ from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model.hosts import folded
 from ssgovern.node.config.keys import TlsConfig
 from ssgovern.node.config.topology import is_any, is_loopback
+from ssgovern.runtime.file_reader import FileReader
 from ssgovern.transport.tls import TlsListener, Trust
 from ssgovern.transport.tls_context import (
     Marks,
@@ -37,6 +39,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("ssgovern.tls")
 
+_NO_CHECK_TIME = 0x200000
+"""OpenSSL's flag, which `ssl` does not name. Dates are checked by the node's own clock."""
 _VERIFY_MODES = {
     "none": ssl.CERT_NONE,
     "optional": ssl.CERT_OPTIONAL,
@@ -54,10 +58,16 @@ class TlsContexts:
     facts: CertificateFields
     chain: tuple[CertificateFields, ...]
     """The node's certificate, then those of its issuers that the files hold."""
+    http2: ssl.SSLContext
+    """Like `listening`, for gRPC, whose clients require ALPN to select `h2`."""
+    pem: tuple[bytes, bytes, bytes | None]
+    """The key, the certificate and the CAs, for a library that builds its own context."""
+    rejection: str
+    """Why a client that trusts `tls.ca` rejects the certificate; empty if it accepts it."""
 
 
-def read_material(config: TlsConfig, wall_ms: int) -> TlsContexts:
-    """Read the files and check that they can be used now.
+def read_material(config: TlsConfig, wall_ms: int, host: str = "") -> TlsContexts:
+    """Read the files and check that they can be used now. Clients dial `host`, if it is known.
 
     Raises InvalidArgumentError, whose `field` is the key of `[tls]` at fault.
     """
@@ -99,7 +109,33 @@ def read_material(config: TlsConfig, wall_ms: int) -> TlsContexts:
         issuers += read_certificates(ca) if ca else []
     chain = _chain(facts, issuers)
     myself = pinned_context(facts.pem, own)
-    return TlsContexts(listening, dialling_context(ca, own), myself, facts, chain)
+    is_mutual = config.client_auth == "required"
+    http2 = listening_context(own, ca, ssl.CERT_REQUIRED if is_mutual else ssl.CERT_NONE)
+    http2.set_alpn_protocols(["h2"])
+    dialling = dialling_context(ca, own)
+    pem = (
+        Path(own.key).read_bytes(),
+        Path(own.cert).read_bytes(),
+        Path(ca).read_bytes() if ca else None,
+    )
+    rejection = _rejection(listening, dialling_context(ca, own), host)
+    return TlsContexts(listening, dialling, myself, facts, chain, http2, pem, rejection)
+
+
+def _rejection(listening: ssl.SSLContext, dialling: ssl.SSLContext, host: str) -> str:
+    """Shake hands in memory until the client has judged the certificate. Modifies `dialling`."""
+    dialling.check_hostname = bool(host)
+    dialling.verify_flags |= _NO_CHECK_TIME
+    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = dialling.wrap_bio(to_client, to_server, server_hostname=host or None)
+    server = listening.wrap_bio(to_server, to_client, server_side=True)
+    try:
+        for side in (client, server, client):
+            with suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLError as error:
+        return str(getattr(error, "verify_message", error.reason))
+    return ""
 
 
 def _chain(own: CertificateFields, known: list[CertificateFields]) -> tuple[CertificateFields, ...]:
@@ -114,17 +150,24 @@ def _chain(own: CertificateFields, known: list[CertificateFields]) -> tuple[Cert
 class NodeTls:
     """Provides TLS for a node's outgoing connections, and owns the listener of all its ports."""
 
-    def __init__(self, config: TlsConfig, wall_ms: Callable[[], int]) -> None:
-        """Load the certificate, key and CA files. Raises ConfigError if they are unusable."""
+    def __init__(self, config: TlsConfig, wall_ms: Callable[[], int], host: str = "") -> None:
+        """Load the certificate, key and CA files. Raises ConfigError if they are unusable.
+
+        `host` is the name by which peers dial this node, if it has peers.
+        """
         self._config = config
         self._wall_ms = wall_ms
         self._paths = [path for path in (config.cert, config.key, config.ca) if path]
         self._marks: Marks = marks_of(self._paths)
         self._seen = self._marks
+        self._marks_reader = FileReader(lambda: marks_of(self._paths))
+        self._material_reader = FileReader(
+            lambda: (marks_of(self._paths), read_material(config, wall_ms(), host))
+        )
         self.fault = ""
         """Why the files, as they are now, are not in use; empty if they are."""
         try:
-            self.material = read_material(config, wall_ms())
+            self.material = read_material(config, wall_ms(), host)
         except InvalidArgumentError as error:
             raise ConfigError(f"tls.{error.fields.get('field', 'cert')}: {error.message}") from None
         self.listener = TlsListener(
@@ -142,6 +185,11 @@ class NodeTls:
 
     def __repr__(self) -> str:
         return f"<NodeTls {self._config.cert} until {self.material.facts.not_after:%Y-%m-%d}>"
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether the certificate in use has expired."""
+        return self.material.facts.not_after.timestamp() * 1000.0 <= self._wall_ms()
 
     def set_here(self, port: int, hosts: Iterable[str]) -> None:
         """Record this node's own listen port and hosts."""
@@ -175,16 +223,29 @@ class NodeTls:
         Reloads only after two polls see the same change, because the certificate and the key are
         not replaced atomically.
         """
-        marks = marks_of(self._paths)
-        if marks != self._seen:
-            self._seen, self.fault = marks, ""
-        elif marks != self._marks:
-            self._reload(marks)
+        try:
+            marks = self._marks_reader.read()
+            if marks != self._seen or marks == self._marks:
+                self._seen, self.fault = marks, ""
+            else:
+                self._reload()
+        except OSError as error:
+            self.fault = f"{self._config.cert}: cannot be read: {error.strerror}"
         self._warn_of_expiry()
 
-    def _reload(self, marks: Marks) -> None:
+    def _check_accepted(self, material: TlsContexts) -> None:
+        # If `tls.ca` rejects the present certificate too, it is only meant for those of clients.
+        if material.rejection and not self.material.rejection:
+            raise InvalidArgumentError(
+                f"{self._config.cert}: clients that trust {self._config.ca or 'the system CAs'}"
+                f" would reject this certificate ({material.rejection}): issue it with the"
+                " cluster's CA for this node's hosts, or first add its CA to tls.ca everywhere"
+            )
+
+    def _reload(self) -> None:
         try:
-            self.material = read_material(self._config, self._wall_ms())
+            marks, material = self._material_reader.read()
+            self._check_accepted(material)
         except InvalidArgumentError as error:
             # Log each error only once. The load is retried on every poll, because a certificate
             # that is not valid yet may become valid.
@@ -193,7 +254,7 @@ class NodeTls:
                 self.reloads_failed += 1
                 log.error("the changed TLS files are not used: %s", error.message)
             return
-        self._marks, self.fault = marks, ""
+        self.material, self._marks, self.fault = material, marks, ""
         self.reloads += 1
         self._warned_ms = 0
         facts = self.material.facts

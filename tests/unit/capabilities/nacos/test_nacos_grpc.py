@@ -427,6 +427,7 @@ def test_the_port_uses_the_nodes_certificate(tmp_path: Path) -> None:
                 call: Any = client.channel.unary_unary("/Request/request")
                 with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
                     await call(payload("ServerCheckRequest", {}))
+            papers.ca.write_bytes(papers.ca.read_bytes() + other.ca.read_bytes())
             papers.replace(renewed)
             later = grpc.ssl_channel_credentials(other.ca.read_bytes(), *own)
             async with connected(port, credentials=later) as client:

@@ -26,10 +26,10 @@ from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload
 from ssgovern.capabilities.nacos.grpc.requests import GrpcRequests
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.capabilities.nacos.grpc.subscriptions import NacosSubscriptions
-from ssgovern.capabilities.nacos.grpc.tls import listener_for
 from ssgovern.capabilities.nacos.items import identity_of
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError, RemoteProtocolError
+from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.nacos")
 
@@ -62,7 +62,7 @@ class GrpcPort:
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
         """Serve during the block. Raises ConfigError if the address cannot be bound."""
         context = self.context
-        tls = None if context.tls is None else listener_for(context.tls)
+        tls = None if context.tls is None else TlsListener(context.tls.http2)
         async with context.serving_tcp(host, port, partial(GrpcConnection, self), tls) as served:
             served.start(self.holdings.renew())
             served.start(self.holdings.remove_lost())

@@ -14,6 +14,7 @@ import urllib.request
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from http.client import HTTPException
 from pathlib import Path
 from urllib.error import URLError
@@ -33,6 +34,7 @@ from ssgovern.capabilities.telemetry.alarms.receivers import (
 )
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.model.hosts import is_loopback
+from ssgovern.runtime.file_reader import FileReader
 
 _ANSWER_BYTES_MAX = 4 << 10
 _WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")
@@ -42,6 +44,11 @@ _MAIL_PORTS = {"smtp": 25, "smtp+starttls": 587, "smtps": 465}
 _NO_RECEIVERS = (
     "none: add one on the console's page Alarms, or set telemetry.receivers_file and restart"
 )
+
+
+def _content(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(limits.ALARMS_RECEIVERS_BYTES_MAX + 1)
 
 
 class AlarmSender:
@@ -60,6 +67,7 @@ class AlarmSender:
     ) -> None:
         """`file` is the operator's, and `added` has the receivers from the console."""
         self._file, self._added = file, added
+        self._reader = FileReader(partial(_content, Path(file)))
         self._last_read: dict[Path, ReceiverList] = {}
         self._wall_ms = wall_ms
         self._timeout_s = timeout_s
@@ -90,8 +98,7 @@ class AlarmSender:
 
     def _read(self, path: Path) -> ReceiverList:
         try:
-            with path.open("rb") as file:
-                found = parse_receivers(file.read(limits.ALARMS_RECEIVERS_BYTES_MAX + 1))
+            found = parse_receivers(_content(path) if path == self._added else self._reader.read())
         except (OSError, ValueError) as error:
             why = getattr(error, "strerror", None) or error
             last = self._last_read.get(path, ReceiverList({}, []))

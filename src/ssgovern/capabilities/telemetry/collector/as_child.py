@@ -91,7 +91,6 @@ async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
     )
     plan = CollectorPlan(
         _settings(config, parse_address(instructions["advertised"]).host),
-        config.tls,
         config.listen.insecure,
         config.node.id,
         # In a cluster, the collector's registration is persistent, so that other nodes can tell

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import logging
+import ssl
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from pathlib import Path
 from urllib.parse import unquote
 
 import grpc
@@ -24,10 +23,7 @@ from ssgovern.capabilities.telemetry.collector.responses import (
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE, instance_id
-from ssgovern.node.config.keys import TlsConfig
-from ssgovern.transport.tls_context import marks_of
-
-log = logging.getLogger("ssgovern.telemetry")
+from ssgovern.node.tls.ports import NodeTls
 
 _SERVICES: dict[Signal, str] = {
     "traces": "opentelemetry.proto.collector.trace.v1.TraceService",
@@ -57,10 +53,10 @@ class GrpcListener:
         self._handlers = handlers
         self._server: grpc.aio.Server | None = None
 
-    async def start(self, hosts: Sequence[str], port: int, tls: TlsConfig) -> int:
+    async def start(self, hosts: Sequence[str], port: int, tls: NodeTls | None) -> int:
         """Listen, and return the port. Raises OSError."""
         server = grpc.aio.server(handlers=self._handlers, options=_OPTIONS)
-        credentials = _credentials(tls) if tls.cert else None
+        credentials = None if tls is None else _credentials(tls)
         try:
             for host in ("::",) if "::" in hosts else hosts:
                 if credentials is None:
@@ -134,26 +130,20 @@ async def _message_of(context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
     return body
 
 
-def _credentials(tls: TlsConfig) -> grpc.ServerCredentials:
-    """Return TLS credentials that reload their files, if changed, at the next connection."""
-    paths = [path for path in (tls.cert, tls.key, tls.ca) if path]
-    marks = marks_of(paths)
+def _credentials(tls: NodeTls) -> grpc.ServerCredentials:
+    """Return TLS credentials that follow the certificate of the other ports."""
+    used = tls.material
 
     def load() -> grpc.ServerCertificateConfiguration:
-        pair = Path(tls.key).read_bytes(), Path(tls.cert).read_bytes()
-        ca = Path(tls.ca).read_bytes() if tls.ca else None
-        return grpc.ssl_server_certificate_configuration([pair], ca)
+        key, cert, ca = used.pem
+        return grpc.ssl_server_certificate_configuration([(key, cert)], ca)
 
     def changed() -> grpc.ServerCertificateConfiguration | None:
-        nonlocal marks
-        if (found := marks_of(paths)) == marks:
+        nonlocal used
+        if used is tls.material:
             return None
-        marks = found
-        try:
-            return load()
-        except OSError as error:
-            log.warning("the gRPC port keeps its previous certificate: %s", error)
-            return None
+        used = tls.material
+        return load()
 
-    is_mutual = tls.client_auth == "required"
+    is_mutual = used.http2.verify_mode == ssl.CERT_REQUIRED
     return grpc.dynamic_ssl_server_credentials(load(), changed, is_mutual)  # type: ignore[arg-type]

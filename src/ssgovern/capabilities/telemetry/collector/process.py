@@ -41,7 +41,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
-from ssgovern.node.config.keys import TlsConfig
 from ssgovern.node.server import resident_bytes
 from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime import Runtime
@@ -63,7 +62,6 @@ class CollectorPlan:
     """The options with which a collector runs. Its host and directory are in `settings`."""
 
     settings: TelemetrySettings
-    tls: TlsConfig
     insecure: bool = False
     """Whether other machines may reach the collector without access control."""
     node_id: int = 0
@@ -196,7 +194,7 @@ class Collector:
             return (await http.start(settings.host, port, None if tls is None else tls.listener))[1]
 
         async def start_grpc(port: int) -> int:
-            return await grpc.start(self._hosts, port, self._plan.tls)
+            return await grpc.start(self._hosts, port, tls)
 
         http_port = await self._listen("http", settings.http_port, start_http)
         self._refuse_loop(http_port)
@@ -210,7 +208,7 @@ class Collector:
         stack.push_async_callback(agents.stop)
         self.writer.book.registered = agents.registrations.service_at
         port = await self._listen(
-            "skywalking", wanted, lambda port: agents.start(self._hosts, port, self._plan.tls)
+            "skywalking", wanted, lambda port: agents.start(self._hosts, port, self._tls)
         )
         log.info("receiving from SkyWalking's agents", extra={"port": port})
         return agents

@@ -165,7 +165,7 @@ async def _collect(
         print_facts(facts)
         print(end="", flush=True)
 
-    plan = CollectorPlan(settings, config.tls, insecure or config.listen.insecure)
+    plan = CollectorPlan(settings, insecure or config.listen.insecure)
     running = asyncio.create_task(Collector(plan, registry, runtime, tls).run(on_ready))
     async with stop_requested() as stop:
         running.add_done_callback(lambda _: stop.set())

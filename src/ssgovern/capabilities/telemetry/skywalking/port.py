@@ -30,7 +30,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
-from ssgovern.node.config.keys import TlsConfig
+from ssgovern.node.tls.ports import NodeTls
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import skywalking_pb2 as pb
 
@@ -91,7 +91,7 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
             "CLRMetricReportService/collect": self._on_other_metrics,
         }
 
-    async def start(self, hosts: Sequence[str], port: int, tls: TlsConfig) -> int:
+    async def start(self, hosts: Sequence[str], port: int, tls: NodeTls | None) -> int:
         """Listen, and return the port. Raises OSError."""
         return await self._listener.start(hosts, port, tls)
 

@@ -51,6 +51,13 @@ is one port higher. The first three nodes vote; of fewer, only the first. TLS, a
 the encryption of secret items are on. Copy each folder to its machine, and run its install.sh
 (systemd) or start.sh (foreground). The folder `operator` stays with you.
 """
+_REBUILT = """\
+{operator} has the cluster's secrets, a NEW CA and a new admin token. To make them valid:
+1. Replace ca.pem on every node, gateway and client by {operator}/ca.pem, which holds both CAs.
+   Do this before you renew a certificate or add a node.
+2. Set this under [access] in ss-govern.toml, and restart the nodes one at a time:
+   admin_token_hash = "{line}"
+3. Correct the ids in {operator}/nodes, if `ss-govern cluster status` shows other ones."""
 
 
 @click.command(epilog=_HELP)
@@ -104,6 +111,13 @@ the encryption of secret items are on. Copy each folder to its machine, and run 
     help="To restore a backup on new machines: reuse the CA, keys and credentials in DIR, the"
     " folder `operator` of the lost cluster.",
 )
+@click.option(
+    "--rebuild-from",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    metavar="DIR",
+    help="Write only the folder `operator` of a running cluster, if it is lost. DIR is a copy of a"
+    " node's /etc/ss-govern. Repeat the cluster's addresses, --ports and --names.",
+)
 @click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def init(
     addresses: tuple[str, ...],
@@ -118,6 +132,7 @@ def init(
     add: bool,
     first_id: int | None,
     keys_from: Path | None,
+    rebuild_from: Path | None,
     debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
     """Write the files of a secure cluster: a folder for each node, and one for you."""
@@ -133,6 +148,8 @@ def init(
         raise click.UsageError("name the nodes' addresses, such as 10.0.0.1 10.0.0.2 10.0.0.3")
     if zones and len(_listed(zones)) != len(given):
         raise click.UsageError(f"--zones needs one zone for each of the {len(given)} addresses")
+    if rebuild_from and (add or keys_from or gateway):
+        raise click.UsageError("--rebuild-from cannot go with --add, --keys-from or --gateway")
     now = datetime.datetime.now(datetime.UTC)
     if add:
         if ports or seata_networks or sentinel_networks or names:
@@ -140,14 +157,19 @@ def init(
         if keys_from:
             raise click.UsageError("--keys-from is for a new cluster; --add uses the keys in --out")
         hint = "--add needs the --out of the first `cluster init`"
-        operator, shared, known = _read_operator(out / _OPERATOR, hint)
+        operator, shared, known = _read_operator(out / _OPERATOR, hint, gateway=gateway)
     else:
         if first_id is not None:
             raise click.UsageError("--id needs --add")
         if keys_from:
             hint = "--keys-from needs the folder `operator` that `cluster init` wrote"
-            operator, old, _ = _read_operator(keys_from, hint, "admin.password", "founding.access")
+            operator, old, _ = _read_operator(keys_from, hint, gateway=gateway)
             token_id = old.first_token_id
+        elif rebuild_from:
+            hint = "--rebuild-from needs a copy of a node's /etc/ss-govern"
+            operator, token_id = folders.rebuilt_files(
+                _read(rebuild_from, hint, *folders.SHARED), now
+            )
         else:
             operator, token_id = folders.founding_files(now)
         seata, sentinel = (",".join(_listed(each)) for each in (seata_networks, sentinel_networks))
@@ -169,6 +191,7 @@ def init(
     made = {
         f"node-{node.id}": folders.node_folder(node, nodes, candidates, shared, operator, now)
         for node in new
+        if not rebuild_from
     }
     if gateway:
         made[_GATEWAY] = folders.gateway_folder(nodes, operator)
@@ -178,6 +201,10 @@ def init(
             _CHOICES: json.dumps(shared._asdict(), indent=2).encode(),
         }
     _write(out, made, new, is_added=add)
+    if rebuild_from:
+        line = folders.first_token_hash(operator, shared)
+        click.echo(_REBUILT.format(operator=out / _OPERATOR, line=line))
+        return EXIT_OK
     _print_steps(out, new, shared, gateway_port=folders.GATEWAY_PORT if gateway else 0, add=add)
     if keys_from:
         click.echo(
@@ -243,18 +270,29 @@ def _check_together(nodes: Sequence[PlannedNode], shared: Shared) -> None:
 # --- files -----------------------------------------------------------------------------------
 
 
-def _read_operator(folder: Path, hint: str, *more: str) -> tuple[Folder, Shared, list[PlannedNode]]:
-    from ssgovern.cli.cluster.init.folders import SHARED, PlannedNode, Shared
-
+def _read(folder: Path, hint: str, *needed: str) -> Folder:
+    """Read the needed files, and those that only a rebuilt folder lacks."""
+    optional = ("gateway.token", "admin.password", "founding.access")
     try:
-        shared = Shared(**json.loads((folder / _CHOICES).read_bytes()))
-        lines = (folder / _NODES).read_text("utf-8").split()
-        pairs = [line.split("@") for line in lines]
-        nodes = [PlannedNode(int(node_id), parse_address(at)) for node_id, at in pairs]
-        needed = (*SHARED, "ca.key", "admin.token", "gateway.token", *more)
-        return {name: (folder / name).read_bytes() for name in needed}, shared, nodes
+        names = (*needed, *(name for name in optional if (folder / name).exists()))
+        return {name: (folder / name).read_bytes() for name in names}
     except OSError as error:
         raise ConfigError(f"cannot read {error.filename}: {error.strerror}; {hint}") from None
+
+
+def _read_operator(
+    folder: Path, hint: str, *, gateway: bool
+) -> tuple[Folder, Shared, list[PlannedNode]]:
+    from ssgovern.cli.cluster.init.folders import SHARED, PlannedNode, Shared
+
+    hint += "; --rebuild-from replaces a lost folder"
+    files = _read(folder, hint, _CHOICES, _NODES, *SHARED, "ca.key", "admin.token")
+    if gateway:
+        files |= _read(folder, "copy it from a gateway's machine", "gateway.token")
+    try:
+        shared = Shared(**json.loads(files.pop(_CHOICES)))
+        pairs = [line.split("@") for line in files.pop(_NODES).decode().split()]
+        return files, shared, [PlannedNode(int(n), parse_address(at)) for n, at in pairs]
     except (ValueError, TypeError):
         raise ConfigError(f"{_CHOICES} or {_NODES} in {folder} is damaged: restore it") from None
 

@@ -98,6 +98,14 @@ def founding_files(now: datetime.datetime) -> tuple[Folder, str]:
     }, admin.id
 
 
+def rebuilt_files(of_node: Folder, now: datetime.datetime) -> tuple[Folder, str]:
+    """Like `founding_files`, for a running cluster. A node has no CA key and no admin's token."""
+    fresh, token_id = founding_files(now)
+    trusted = of_node["ca.pem"].rstrip() + b"\n" + fresh["ca.pem"]
+    private = {name: fresh[name] for name in ("ca.key", "admin.token")}
+    return {**of_node, **private, "ca.pem": trusted}, token_id
+
+
 def operator_settings(folder: Path, nodes: Sequence[PlannedNode]) -> bytes:
     """Return the script that points the command line at the cluster."""
     variables = {
@@ -134,7 +142,7 @@ def node_folder(
         "http.host": listen,
         "http.port": node.address.port + 1,
         "cluster.secret_file": "./cluster.secret",
-        "access.admin_token_hash": _first_token_hash(operator, shared),
+        "access.admin_token_hash": first_token_hash(operator, shared),
         "tls.cert": "./node.pem",
         "tls.key": "./node.key",
         "tls.ca": "./ca.pem",
@@ -148,8 +156,9 @@ def node_folder(
     if node in candidates:
         settings["cluster.candidates"] = ",".join(f"{n.id}@{n.address}" for n in candidates)
         settings["cluster.copies"] = 1 if len(nodes) == 1 else None
-        settings["access.founding_file"] = "./founding.access"
-        folder["founding.access"] = operator["founding.access"]
+        if "founding.access" in operator:
+            settings["access.founding_file"] = "./founding.access"
+            folder["founding.access"] = operator["founding.access"]
     else:
         settings["cluster.join"] = _servers(candidates or others)
     if node.has_collector and shift:
@@ -201,7 +210,7 @@ SS_GOVERN_STATE_DIR="./data"
     }
 
 
-def _first_token_hash(operator: Folder, shared: Shared) -> str | None:
+def first_token_hash(operator: Folder, shared: Shared) -> str | None:
     """Return the first token's line, unless the operator has replaced that token."""
     start = f"ssg_{shared.first_token_id}_"
     token = operator["admin.token"].decode(errors="replace").strip()

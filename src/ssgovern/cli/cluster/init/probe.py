@@ -31,8 +31,14 @@ _JOIN_S = 5.0
 @click.option("-p", "--port", type=int, help="As for `gateway`.")
 @click.option("--tls-port", default=8443, help="As for `gateway`.")
 @click.option("--certificates", help="As for `gateway`.")
+@click.option("--folders", is_flag=True, help="Only print the folders that the node writes to.")
 def probe(
-    config: Path | None, host: str, port: int | None, tls_port: int, certificates: str | None
+    config: Path | None,
+    host: str,
+    port: int | None,
+    tls_port: int,
+    certificates: str | None,
+    folders: bool,
 ) -> int:
     """Exit with 0 if the node with this file, or the gateway with these options, answers."""
     try:
@@ -41,12 +47,22 @@ def probe(
             # Envoy opens the port only when it has its configuration from the cluster.
             _connect(host, port)
             click.echo(f"serves port {port}")
+        elif folders:
+            click.echo("\n".join(_written_folders(config)))
         else:
             click.echo(_state_of_node(config))
     except (OSError, http.client.HTTPException, ValueError, KeyError) as error:
         click.echo(str(error) if config else f"{error}; a gateway needs a running cluster")
         return EXIT_FAILED
     return EXIT_OK
+
+
+def _written_folders(file: Path) -> list[str]:
+    from ssgovern.node.config.load import load_config
+    from ssgovern.node.health.redaction import settings_of
+
+    settings = settings_of(load_config(file, {}, {}))
+    return [path for key, path in settings.items() if key.endswith(("_dir", ".dir")) and path]
 
 
 def _state_of_node(file: Path) -> str:

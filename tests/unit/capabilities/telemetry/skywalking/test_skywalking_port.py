@@ -23,7 +23,6 @@ from ssgovern.capabilities.telemetry.skywalking import limits
 from ssgovern.capabilities.telemetry.skywalking.port import SkyWalkingPort
 from ssgovern.errors import UnauthenticatedError, UnavailableError
 from ssgovern.model import Instance, Reach, ServiceKey
-from ssgovern.node.config.keys import TlsConfig
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.wire.pb import skywalking_pb2 as pb
 
@@ -97,7 +96,7 @@ async def serving(stores: Stores, cluster: Any) -> AsyncIterator[Send]:
         port = SkyWalkingPort(intake, cluster)
         stores.writer.book.registered = port.registrations.service_at
         tasks = [asyncio.create_task(each.run()) for each in (intake, port.registrations)]
-        number = await port.start(["127.0.0.1"], 0, TlsConfig())
+        number = await port.start(["127.0.0.1"], 0, None)
         try:
             async with grpc.aio.insecure_channel(f"127.0.0.1:{number}") as channel:
 

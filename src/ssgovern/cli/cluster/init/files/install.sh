@@ -70,6 +70,21 @@ again="correct $folder/$settings or the cause above, and run this script again"
 if [ "$name" = ss-govern ]; then
     mkdir -p -m 700 "/var/lib/$name"
     chown -R "$name:$name" "/var/lib/$name"
+    # The unit makes every folder read-only but its own, so name the others in the settings.
+    rm -f "$unit.d/folders.conf"
+    written=$(as_service cluster probe --config "$etc/$settings" --folders) || fail "$again"
+    echo "$written" | while read -r path; do
+        case $path/ in
+            /var/lib/$name/* | /var/lib/$name-backups/* | /var/log/$name/* | [!/]*) continue ;;
+            /home/* | /root/* | /tmp/* | /var/tmp/*) fail "a service cannot see $path; $again"
+        esac
+        [ -d "$path" ] || install -d -m 700 -o "$name" -g "$name" "$path"
+        setpriv --reuid "$name" --regid "$name" --init-groups test -w "$path" ||
+            fail "the user $name cannot write to $path; $again"
+        mkdir -p "$unit.d"
+        # With the dash, the node also starts while that folder is missing.
+        printf '[Service]\nReadWritePaths="-%s"\n' "$path" | sed 's/%/%%/g' >>"$unit.d/folders.conf"
+    done
     as_service server --config "$etc/$settings" --check >/dev/null || fail "$again"
     probed="--config $etc/$settings"
 else
