@@ -225,7 +225,7 @@ class EurekaRoutes:
         listed = view.applications.find(app, instance_id)
         if listed is None or self._views.awaits_write(call.key(listed.service)):
             listed = (await self._views.current(call.namespace)).applications.find(app, instance_id)
-        if listed is None or not _within(call, reach, [listed]):
+        if listed is None or not view.within(reach, [listed]):
             raise NotFoundError("no such instance")
         return listed
 
@@ -246,6 +246,9 @@ class EurekaRoutes:
 
     async def _readable(self, call: _Call) -> tuple[NamespaceView, Reach | None]:
         reach = self._reach(call, "read")
+        # Only the pattern `*` matches the name `*`, so this caller may read the whole namespace.
+        if reach is not None and reach.matches(call.key("*")):
+            reach = None
         return await self._views.current(call.namespace), reach
 
     async def _full(self, call: _Call) -> Response:
@@ -265,13 +268,13 @@ class EurekaRoutes:
         view, reach = await self._readable(call)
         vip = call.request.path["vip"]
         having = (each for each in view.applications.all() if each.has_vip(field, vip))
-        found = _within(call, reach, having)
+        found = view.within(reach, having)
         body = render_applications(found, _VIP_VERSION, _hash(found), call.form)
         return Response(200, body, call.form.value)
 
     async def _application(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
-        found = _within(call, reach, view.applications.of(call.request.path["app"]))
+        found = view.within(reach, view.applications.of(call.request.path["app"]))
         if not found:
             raise NotFoundError("no such application")
         return Response(200, render_application(found, call.form), call.form.value)
@@ -281,9 +284,9 @@ class EurekaRoutes:
         path = call.request.path
         if "app" in path:
             having = filter(None, [view.applications.find(path["app"], path["id"])])
-            found = _within(call, reach, having)
+            found = view.within(reach, having)
         else:
-            found = _within(call, reach, view.applications.find_anywhere(path["id"]))
+            found = view.within(reach, view.applications.find_anywhere(path["id"]))
         if not found:
             raise NotFoundError("no such instance")
         return Response(200, render_instance(found[0], call.form), call.form.value)
@@ -301,34 +304,25 @@ def _listing(
     version: int,
     select: Callable[[], list[ListedInstance]],
 ) -> Response:
-    """Return a full list or a delta. It is cached for callers that may read everything."""
-    slot = version == _FULL_VERSION, call.form, call.accepts_gzip
+    """Return a full list or a delta. Callers with equal rights share a cached response."""
+    slot = reach, version == _FULL_VERSION, call.form, call.accepts_gzip
     known_version, response = view.responses.get(slot, (0, None))
-    if response is not None and known_version == version and reach is None:
+    if response is not None and known_version == version:
         return response
     applications = view.applications
-    hashed = applications.hash if reach is None else _hash(_within(call, reach, applications.all()))
-    body = render_applications(_within(call, reach, select()), version, hashed, call.form)
+    hashed = applications.hash if reach is None else _hash(view.within(reach, applications.all()))
+    body = render_applications(view.within(reach, select()), version, hashed, call.form)
     response = Response(200, body, call.form.value)
     if call.accepts_gzip and len(body) >= _GZIP_BYTES_MIN:
         zipped = gzip.compress(body, _GZIP_LEVEL, mtime=0)
         response = response._replace(body=zipped, headers={"content-encoding": "gzip"})
-    if reach is None:
-        view.responses[slot] = version, response
+    view.remember(slot, version, response)
     return response
 
 
 @lru_cache(maxsize=1024)
 def _groups_of(reach: Reach) -> Reach:
     return Reach(each._replace(service="*") for each in reach.patterns)
-
-
-def _within(
-    call: _Call, reach: Reach | None, instances: Iterable[ListedInstance]
-) -> list[ListedInstance]:
-    if reach is None:
-        return list(instances)
-    return [each for each in instances if reach.matches(call.key(each.service))]
 
 
 def _hash(instances: Iterable[ListedInstance]) -> str:

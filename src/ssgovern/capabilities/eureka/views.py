@@ -3,14 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from ssgovern import limits
 from ssgovern.api.foreign.http import Response
 from ssgovern.api.foreign.topic_cache import CachedServices, ServiceCache
-from ssgovern.capabilities.eureka.applications import DELTA_WINDOW_MS, Applications, Format
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.capabilities.eureka.applications import (
+    DELTA_WINDOW_MS,
+    Applications,
+    Format,
+    ListedInstance,
+)
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.wire.pb import model_pb2
+
+_RESPONSE_BYTES_MAX = 64 << 20
+"""When a namespace's cached responses exceed this size, they are dropped."""
+_VERDICTS_MAX = 500_000
+"""When a namespace remembers this many pairs of a service and a set of rights, it forgets them."""
+
+ResponseKey = tuple[Reach | None, bool, Format, bool]
+"""The caller's rights, whether it wants the full list, the format, and whether it accepts gzip."""
 
 
 class NamespaceView:
@@ -21,12 +34,10 @@ class NamespaceView:
         self.applications = Applications()
         self.used_ms = wall_ms()
         self._wall_ms = wall_ms
-        self.responses: dict[tuple[bool, Format, bool], tuple[int, Response]] = {}
-        """The cached responses, each with the version of the data from which it was built.
-
-        The key says whether the response is the full list, which format it has, and whether the
-        client accepts gzip.
-        """
+        self.responses: dict[ResponseKey, tuple[int, Response]] = {}
+        """The cached responses, each with the version of the data from which it was built."""
+        self._verdicts: dict[Reach, dict[str, bool]] = {}
+        """For each set of rights, whether it covers a service."""
         for service in followed.copies():
             for instance in service.messages():
                 # Put recent registrations into the delta: a client that switches to this node from
@@ -35,6 +46,26 @@ class NamespaceView:
                 time_ms = self.used_ms if is_recent else None
                 self.applications.put(service.key.service, instance, time_ms)
         followed.listeners[self._on_change] = None
+
+    def remember(self, key: ResponseKey, version: int, response: Response) -> None:
+        """Cache a response until the next change."""
+        if sum(len(each.body) for _, each in self.responses.values()) > _RESPONSE_BYTES_MAX:
+            self.responses.clear()
+        self.responses[key] = version, response
+
+    def within(
+        self, reach: Reach | None, instances: Iterable[ListedInstance]
+    ) -> list[ListedInstance]:
+        """Return the instances that a caller may read. None stands for the right to all."""
+        listed = list(instances)
+        if reach is None:
+            return listed
+        if sum(map(len, self._verdicts.values())) > _VERDICTS_MAX:
+            self._verdicts.clear()
+        verdicts, namespace = self._verdicts.setdefault(reach, {}), self.followed.target.namespace
+        for service in {each.service for each in listed}.difference(verdicts):
+            verdicts[service] = reach.matches(ServiceKey(namespace, DEFAULT_GROUP, service))
+        return [each for each in listed if verdicts[each.service]]
 
     def close(self) -> None:
         """Stop following the namespace."""
