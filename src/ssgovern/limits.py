@@ -777,6 +777,22 @@ At the limit, the least recently used copy is dropped.
 FOREIGN_FOLLOWED_PER_CLIENT_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
 """How many copies one of a node's own clients follows. The node opens another client for more."""
 FOREIGN_FULL_LOG_MS = 60_000
+ADMISSION_DELAY_MS_MAX = 100
+"""While admitted clients wait longer than this, a node admits fewer new connections."""
+ADMISSION_WAIT_MS_MAX = 2_000
+"""A connection that has waited this long is closed. Nacos's clients time out after 3 s."""
+ADMISSION_WAITING_MAX = 16_384
+"""The most connections that wait for admission. Further ones are closed at once."""
+OVERLOAD_DELAY_MS = 1_000
+"""A node is overloaded while new or admitted clients keep waiting this long."""
+OVERLOAD_REPORTED_MS = 120_000
+"""How long `doctor` still reports an overload after its end."""
+EXPIRY_HOLD_MS_MIN = 10_000
+"""The least time that a client gets after an overload. Nacos's Java client waits up to 5 s before
+it reconnects, and up to 3 s more before it registers again.
+"""
+EXPIRY_HOLD_MS_MAX = 300_000
+"""The most time that overload adds to the life of a dead instance."""
 FOREIGN_GROUPS_MAX = 256
 """How many groups a node may copy in full. To keep such a copy up to date, it must subscribe at
 every node.

@@ -19,7 +19,7 @@ Invariant: the bytes of a connection are handled in order.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Protocol
 
@@ -63,9 +63,15 @@ class ReadQueue:
         """Whether a refill of the budget is scheduled. Always true while connections wait."""
         self.waiting: OrderedDict[QueuedReader, bytes] = OrderedDict()
         """The unhandled bytes of each connection that is paused. Do not modify."""
+        self._queued_s: deque[float] = deque()
+        """When each of the waiting connections was queued."""
 
     def __repr__(self) -> str:
         return f"<ReadQueue waiting={len(self.waiting)} left_bytes={self._left_bytes}>"
+
+    def delay_s(self) -> float:
+        """Return how long the oldest queued input has waited."""
+        return self._loop.time() - self._queued_s[0] if self._queued_s else 0.0
 
     def offer(self, reader: QueuedReader, received: bytes) -> None:
         """Let `reader` handle the bytes now, or queue the bytes and pause its socket."""
@@ -76,6 +82,7 @@ class ReadQueue:
             self._spend(reader, received)
         elif reader.transport is not None:
             self.waiting[reader] = received
+            self._queued_s.append(self._loop.time())
             reader.transport.pause_reading()
             reader.keep_alive()
 
@@ -99,6 +106,7 @@ class ReadQueue:
         waiting = self.waiting
         while waiting and self._left_bytes > 0:
             reader, received = waiting.popitem(last=False)
+            self._queued_s.popleft()
             transport = reader.transport
             if transport is not None and not transport.is_closing():
                 transport.resume_reading()

@@ -177,16 +177,18 @@ def run_server(
 
     try:
         if is_supervised:
+            from ssgovern.cli.processes.port_claims import claiming_shared_ports
             from ssgovern.cli.processes.secret import with_secret
             from ssgovern.cli.processes.supervisor import ProcessSupervisor
 
             _nodes_of(config)  # Validate the configuration before a secret is written to disk.
-            return ProcessSupervisor(
-                _nodes_of(with_secret(config)),
-                failpoints=failpoints,
-                on_progress=progress.on_progress,
-                on_ready=on_ready,
-            ).run()
+            with claiming_shared_ports(config):
+                return ProcessSupervisor(
+                    _nodes_of(with_secret(config)),
+                    failpoints=failpoints,
+                    on_progress=progress.on_progress,
+                    on_ready=on_ready,
+                ).run()
         run(
             config,
             failpoints=failpoints,

@@ -133,15 +133,33 @@ def _resources(node: int, facts: NodeFacts, *, is_older: bool) -> Iterator[Findi
         )
     if facts.slow:
         yield found("node-slow", "degraded", [node])
+    shortages = _shortages(facts)
+    if "cpu" in shortages:
+        yield found("overloaded", "degraded", [node], shortages["cpu"])
     usable = facts.descriptors_max - limits.DESCRIPTORS_LAST
-    if facts.descriptors_max and facts.descriptors_open >= usable * _FULL_SHARE:
+    if "descriptors" in shortages:
+        yield found("descriptors", "degraded", [node], shortages["descriptors"])
+    elif facts.descriptors_max and facts.descriptors_open >= usable * _FULL_SHARE:
         detail = f"{facts.descriptors_open} of {facts.descriptors_max}"
         yield found("descriptors", "degraded", [node], detail)
     most = int(facts.settings.get("limits.connections_max", limits.CONNECTIONS_MAX))
-    if status.connections >= most * _FULL_SHARE:
+    if "connections" in shortages:
+        yield found("connections.refused", "degraded", [node], shortages["connections"])
+    elif status.connections >= most * _FULL_SHARE:
         yield found("connections", "degraded", [node], f"{status.connections} of {most}")
     for key, why in sorted(facts.rejected_files.items()):
         yield found("file-rejected", "degraded", [node], why, key=key)
+
+
+def _shortages(facts: NodeFacts) -> dict[str, str]:
+    """Describe what each recent shortage has done to clients."""
+    effects: dict[str, list[str]] = {}
+    for each in facts.overloads:
+        effect = f"clients waited for over {span(limits.OVERLOAD_DELAY_MS)}"
+        if each.port:
+            effect = f"{each.port} turned away {each.turned_away} attempts"
+        effects.setdefault(each.shortage, []).append(effect)
+    return {shortage: "; ".join(texts) for shortage, texts in effects.items()}
 
 
 def _secrets(facts: Facts) -> Iterator[Finding]:

@@ -429,6 +429,32 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ("{nodes} is too slow to be the primary of shards", "节点 {ids} 过慢，已交出主副本"),
         ("give it a faster disk or a core of its own.", "请为它提供更快的磁盘或独占的 CPU 核。"),
     ),
+    "overloaded": (
+        (
+            "{nodes} is or has just been overloaded, so clients wait and expiry is postponed",
+            "节点 {ids} 正在或刚刚过载，客户端需要等待，实例过期被推迟",
+        ),
+        (
+            (
+                "after a restart, this ends by itself. If it lasts or recurs, raise `processes`, or"
+                " add nodes."
+            ),
+            "重启后出现的过载会自行结束。如果持续或反复出现，请调高 `processes`，或增加节点。",
+        ),
+    ),
+    "connections.refused": (
+        (
+            "{nodes} turns clients away at a port's limit of connections",
+            "节点 {ids} 的某个端口达到连接数上限，正在拒绝客户端",
+        ),
+        (
+            (
+                "raise limits.connections_max, and LimitNOFILE= or `ulimit -Hn` to twice that, or"
+                " add nodes."
+            ),
+            "调高 limits.connections_max，并把文件描述符上限调到它的两倍，或增加节点。",
+        ),
+    ),
     "descriptors": (
         ("{nodes} is running out of file descriptors", "节点 {ids} 的文件描述符即将耗尽"),
         (

@@ -17,6 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.api.foreign.port_loads import PortLoads
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.offloader import Offloader
@@ -78,6 +79,7 @@ from ssgovern.service.lost import LostInstances
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.overload import OverloadReport
 from ssgovern.version import __version__
 from ssgovern.wire.pb import native_pb2
 
@@ -212,7 +214,7 @@ class Node:
         self._serve_protocols = serve_protocols
         self._may_start_processes = may_start_processes
         self._has_real_sockets = has_real_sockets
-        self._is_supervised = is_supervised
+        self.is_supervised = is_supervised
         self.protocol_responses: dict[str, Mapping[str, int]] = {}
         """For each protocol of another registry, the number of responses by outcome."""
         self._clock = clock or asyncio.get_running_loop().time
@@ -221,7 +223,8 @@ class Node:
         self._on_progress = on_progress or _ignore
         self._on_ready = on_ready or _ignore
         self.resident_bytes = resident_bytes or (lambda: 0)
-        self.descriptors = Descriptors(descriptors_max)
+        self.overload = OverloadReport()
+        self.descriptors = Descriptors(descriptors_max, self.overload)
         self.tls: NodeTls | None = None
         self.listening = False
         self._are_ports_open = False
@@ -246,6 +249,7 @@ class Node:
         """The membership, if this node is configured with peers."""
         self.process_sources = ProcessSources()
         self.health: HealthMonitor
+        self.port_loads: PortLoads
         self.membership: Membership
         self.host: ShardHost
         self.registry: RegistryService
@@ -437,7 +441,7 @@ class Node:
             tls=self.tls,
             open_disk=self._open_disk,
             stop=self._stop,
-            is_supervised=self._is_supervised,
+            is_supervised=self.is_supervised,
         )
         await self.cluster.open()
         return self.cluster
@@ -511,7 +515,20 @@ class Node:
             descriptors=self.descriptors,
         )
         self.server.observing.events.cluster = self.cluster_events
+        self._assemble_port_loads()
         self._assemble_health()
+
+    def _assemble_port_loads(self) -> None:
+        self.port_loads = PortLoads(
+            self.membership.identity.node_id,
+            lambda: self.metadata.state.nodes,
+            None if self.cluster is None else self.cluster.links,
+            self.registry.sessions.hold,
+            self.not_ready,
+        )
+        self.overload.on_overload = self.port_loads.on_overload
+        if self.cluster is not None:
+            self.cluster.on_port_load = self.port_loads.answer
 
     def _assemble_health(self) -> None:
         own = OwnFacts(
@@ -522,6 +539,7 @@ class Node:
             self.tls,
             self.secrets,
             self.descriptors,
+            self.overload,
             self._log_driver.write_times,
             self.process_sources,
         )
@@ -588,6 +606,9 @@ class Node:
                     self._are_ports_open = True
                     self._report_ready(*address, entries_found)
                     await self._stop.wait()
+                    if self._failure is None:
+                        for hand_over in self.port_loads.before_stop:
+                            await hand_over()
                     await lifecycle.end()
             else:
                 await lifecycle.end()

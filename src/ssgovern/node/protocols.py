@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
+from ssgovern import limits
 from ssgovern.api.foreign.callers import Callers
 from ssgovern.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.api.foreign.instance_writer import InstanceWriter
@@ -31,6 +32,8 @@ from ssgovern.node.http import NodeBackend, connections_max
 from ssgovern.node.node import Node
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.transport.admission import Admission
+from ssgovern.transport.overload import Shortage
 from ssgovern.wire.pb import applied_pb2
 
 _FORMAT_OF_KEYS = 4
@@ -49,6 +52,8 @@ async def serving(
     items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
+    admission = Admission(node.overload)
+    admission.queue_delays.append(node.access_commands.passwords.delay_s)
     async with TaskGroup() as tasks, AsyncExitStack() as running:
 
         def start(work: Coroutine[None, None, None], name: str) -> None:
@@ -57,8 +62,10 @@ async def serving(
         start(services.run(), "service-cache")
         start(items.run(), "item-cache")
         start(keys.run(), "ticket-keys")
+        start(admission.run(), "admission")
+        start(node.port_loads.run(), "port-loads")
         contexts = {
-            name: _context(name, node, config, runtime, services, items, keys, start)
+            name: _context(name, node, config, runtime, services, items, keys, admission, start)
             for name in config.protocols
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
@@ -98,6 +105,7 @@ def _context(
     services: ServiceCache,
     items: ItemCache,
     keys: TicketKeys,
+    admission: Admission,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
     backend = NodeBackend(node, node.cluster_client, runtime)
@@ -111,18 +119,27 @@ def _context(
         tls = PortTls(
             own.listener, files.cert, files.key, files.ca, is_mutual, lambda: own.material.http2
         )
+    on_busy = partial(node.overload.on_turned_away, f"the {name} port", Shortage.CPU)
     return ProtocolContext(
         name,
         backend,
         node.access,
         node.audit,
-        Callers(name, node.access, node.access_commands.passwords, tickets, runtime, roles),
+        Callers(
+            name, node.access, node.access_commands.passwords, tickets, runtime, roles, on_busy
+        ),
         services.for_port(name),
         items,
-        InstanceWriter(name, registrar_of(backend), services, node.access, node.audit),
+        InstanceWriter(
+            name, registrar_of(backend), services, node.access, node.audit, node.port_loads.hold
+        ),
         ProxySettings("", config.http.trusted_proxies),
         connections_max(config, node.descriptors.most),
         node.descriptors,
         tls,
         start,
+        admission,
+        node.port_loads,
+        shared_port=config.protocols[name].shared_port if node.is_supervised else 0,
+        is_first_process=not node.is_supervised or config.node.id < limits.PROCESS_ID_STEP,
     )

@@ -62,6 +62,7 @@ class SessionDriver:
             self.stall_ms_max = max(self.stall_ms_max, late_ms)
             self.on_tick(now, late_ms)
             self.stalled_s += max(0.0, now - due - _USUAL_LATENESS_S)
+            self._registry.sessions.hold.on_tick(now * 1000.0)
             if self.has_lease():
                 if frozen:
                     self._registry.sessions.renew_all(now * 1000.0)

@@ -14,9 +14,10 @@ here, so a dead client's instances still expire after the normal TTL. The extra 
 short when a request waits for the client to apply a change, so a dead subscriber delays that
 request by at most the normal TTL.
 
-Three rules keep live sessions from expiring: stalls of this node's event loop do not count; a
-disconnected client has `close_grace_ms` to reconnect; and `Protection` delays mass expiry. This
-module only selects sessions to end; the end takes effect when the log commits it.
+Four rules keep live sessions from expiring: stalls of this node's event loop do not count; a
+disconnected client has `close_grace_ms` to reconnect; `ExpiryHold` keeps leases during overload;
+and `Protection` delays mass expiry. This module only selects sessions to end; the end takes effect
+when the log commits it.
 
 Invariant: `counts` equals a full recount of all sessions.
 """
@@ -30,7 +31,10 @@ from typing import Protocol
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
+from ssgovern.registry.expiry_hold import ExpiryHold
 
+_POSTPONED_MS = 1_000
+"""How soon a lease whose expiry was postponed is looked at again."""
 _HELD_PER_TICK = 20_000
 """Sets how many ticks are skipped while many sessions are held, that is, their expiry is delayed.
 
@@ -245,6 +249,7 @@ class SessionTable:
         that it does not count against sessions.
         """
         self.counts = SessionCounts()
+        self.hold = ExpiryHold()
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -479,6 +484,7 @@ class SessionTable:
             session.held_since_ms = None
             self._schedule(session)
         due += self._take_due(running_ms)
+        due = [each for each in due if not self._maybe_postpone(each, running_ms)]
         self._protection.on_tick(due, self.counts, running_ms)
         if not due:
             return due
@@ -488,6 +494,16 @@ class SessionTable:
         if not ending:
             self._ticks_to_skip = len(holding) // _HELD_PER_TICK
         return ending
+
+    def _maybe_postpone(self, session: ServerSession, running_ms: float) -> bool:
+        """Put a timed-out lease back into the wheel if its client may be waiting for some node."""
+        overdue_ms = running_ms - self._deadline(session)
+        if not session.is_lease or not self.hold.postpones(overdue_ms, session.ttl_ms):
+            return False
+        self._held.pop(session, None)
+        session.held_since_ms = None
+        self._schedule(session, running_ms + _POSTPONED_MS)
+        return True
 
     def _running_ms(self, now_ms: float) -> float:
         """Return the current time on a clock that stands still while the event loop is stalled.
@@ -527,9 +543,9 @@ class SessionTable:
             return min(deadline, session.closed_at_ms + self._timing.close_grace_ms)
         return deadline
 
-    def _schedule(self, session: ServerSession) -> None:
+    def _schedule(self, session: ServerSession, earliest_ms: float = -math.inf) -> None:
         # Use the first slot that begins after the deadline.
-        slot = int(self._deadline(session) // self._timing.tick_ms) + 1
+        slot = int(max(self._deadline(session), earliest_ms) // self._timing.tick_ms) + 1
         session.wheel_slot = max(slot, self._next_slot or 0)
         self._wheel.setdefault(session.wheel_slot, {})[session] = None
 

@@ -16,6 +16,7 @@ import logging
 import math
 
 from ssgovern import limits
+from ssgovern.transport.overload import OverloadReport, Shortage
 
 log = logging.getLogger("ssgovern.node")
 
@@ -25,9 +26,10 @@ _EXHAUSTED = (errno.EMFILE, errno.ENFILE)
 class Descriptors:
     """Monitors the process's file descriptor limit."""
 
-    def __init__(self, most: int = 0) -> None:
+    def __init__(self, most: int = 0, report: OverloadReport | None = None) -> None:
         """`most` is the OS limit on open file descriptors, or 0 to disable the check."""
         self.most = most
+        self._report = report
         self._logged_s = -math.inf
         self.turned_away = 0
         """Connections refused for lack of descriptors."""
@@ -45,6 +47,8 @@ class Descriptors:
     def on_turned_away(self, what: str) -> None:
         """Count a refused client; `what` names the port for the log."""
         self.turned_away += 1
+        if self._report is not None:
+            self._report.on_turned_away(what, Shortage.DESCRIPTORS, is_logged=True)
         self._log_exhaustion(f"{what} turns clients away")
 
     def on_error(self, error: OSError) -> bool:

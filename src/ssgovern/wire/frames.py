@@ -90,6 +90,7 @@ class MessageType(IntEnum):
     FORWARDED_COMMAND = 115
     NODE_STOPPING = 116
     REACH = 117
+    PORT_LOAD = 118
     RAFT = 120
     """This and the following types are pushes between nodes."""
     REPLICATION = 121

@@ -241,6 +241,7 @@ REQUESTS: dict[MessageType, Message] = {
     MessageType.SHARD_RESIGNED: peer_pb2.ShardResignedRequest(
         shard=255, node_id=300, session=7, epoch=9, version=301
     ),
+    MessageType.PORT_LOAD: peer_pb2.PortLoad(is_overloaded=True, connections={"nacos": 300}),
     MessageType.REACH: peer_pb2.ReachRequest(node_id=300, witness_id=1, targets=[2, 300]),
     MessageType.METADATA_FETCH: peer_pb2.MetadataFetchRequest(after=300),
     MessageType.FORWARDED_COMMAND: peer_pb2.ForwardedCommandRequest(command=command(leave=300)),
@@ -287,6 +288,7 @@ RESPONSES: dict[MessageType, Message] = {
     MessageType.IN_SYNC_CHANGE: CONTROLLER_RESPONSE,
     MessageType.SHARD_RESIGNED: CONTROLLER_RESPONSE,
     MessageType.NODE_STOPPING: CONTROLLER_RESPONSE,
+    MessageType.PORT_LOAD: peer_pb2.PortLoad(ready_ms=300),
     MessageType.REACH: peer_pb2.ReachResponse(reached=[2, 300], is_needed=True, index=301),
     MessageType.METADATA_FETCH: METADATA,
     MessageType.FORWARDED_COMMAND: native_pb2.ClusterCommandResponse(sentence="Node 300 leaves."),

@@ -6,10 +6,12 @@ are kept; a changed password invalidates both its cached digest and its tickets.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import hmac
 import logging
 from base64 import b64decode
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern.api.foreign.tickets import TICKET_PREFIX, Tickets
@@ -45,7 +47,10 @@ class Callers:
         tickets: Tickets,
         runtime: Runtime,
         anonymous_roles: str,
+        on_turned_away: Callable[[], None] = lambda: None,
     ) -> None:
+        """`on_turned_away` is called if too many passwords are waiting to be checked."""
+        self._on_turned_away = on_turned_away
         self._protocol = protocol
         self._access = access
         self._passwords = passwords
@@ -59,6 +64,8 @@ class Callers:
 
         This cache avoids running argon2, which takes tens of milliseconds, on every request.
         """
+        self._verifying: dict[str, asyncio.Event] = {}
+        """For each user whose password is being checked, an event that is set afterwards."""
         self._failed_logins: dict[str, int] = {}
         """For each address whose last login failed, when that was first noticed; oldest first."""
 
@@ -103,6 +110,9 @@ class Callers:
         """
         if not self._access.enforced or _is_token(password):
             return self.by_token(password, address)
+        # Many clients share a user. After a restart, one check fills the cache for all of them.
+        if user not in self._verified and (checked := self._verifying.get(user)) is not None:
+            await checked.wait()
         hashed = self._access.password_hash(user)
         digest = hmac.digest(
             self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
@@ -115,11 +125,15 @@ class Callers:
             user, address, self._runtime.wall_ms(), is_known=user in self._verified
         )
         if not hmac.compare_digest(self._verified.get(user, b""), digest):
+            checked = self._verifying.setdefault(user, asyncio.Event())
             try:
                 is_right = await self._passwords.verify(hashed, password)
             except OverloadedError:
                 self._attempts.take_back(attempt)
+                self._on_turned_away()
                 raise
+            finally:
+                self._verifying.pop(user, checked).set()
             # The password may have been changed during the wait.
             if not is_right or hashed != self._access.password_hash(user):
                 raise self._access.refusal("name or password is wrong")

@@ -4,7 +4,7 @@ The node renews the leases while the connection is open, and removes the instanc
 after it has closed. If the node dies, the leases last until the client is at another node.
 
 Invariants: an unavailable shard delays only the renewals of its batch; a stopping node removes
-nothing.
+nothing; overload extends the grace period, because the client may be trying to reconnect.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ class ConnectionLeases:
         self._writer = writer
         self._loop = asyncio.get_running_loop()
         self._connected: dict[LeaseHolder, None] = {}
-        self._leaving: dict[LeaseHolder, float] = {}
-        """The lost connections, each with the time at which its grace period ends."""
+        self._leaving: dict[LeaseHolder, tuple[float, float]] = {}
+        """The lost connections, each with the end and the length of its grace period."""
 
     def add(self, holder: LeaseHolder) -> None:
         """Start renewing the leases of a connection."""
@@ -61,7 +61,7 @@ class ConnectionLeases:
     def on_closed(self, holder: LeaseHolder, grace_s: float) -> None:
         """Stop renewing the leases of a lost connection, and start its grace period."""
         del self._connected[holder]
-        self._leaving[holder] = self._loop.time() + grace_s
+        self._leaving[holder] = self._loop.time() + grace_s, grace_s
 
     async def renew(self, interval_s: float) -> None:
         """Renew the leases of open connections, until cancelled."""
@@ -99,7 +99,12 @@ class ConnectionLeases:
         while True:
             await asyncio.sleep(interval_s)
             now_s = self._loop.time()
-            lost = [holder for holder, until_s in self._leaving.items() if until_s <= now_s]
+            lost = [
+                holder
+                for holder, (until_s, grace_s) in self._leaving.items()
+                if until_s <= now_s
+                and not self._writer.hold.postpones((now_s - until_s) * 1000.0, grace_s * 1000.0)
+            ]
             for holder in lost:
                 del self._leaving[holder]
             try:

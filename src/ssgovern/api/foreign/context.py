@@ -14,6 +14,8 @@ from typing import NamedTuple
 from ssgovern.api.foreign.callers import Caller, Callers
 from ssgovern.api.foreign.http import Dialect, ForeignApp
 from ssgovern.api.foreign.instance_writer import InstanceWriter
+from ssgovern.api.foreign.port_loads import PortLoads
+from ssgovern.api.foreign.shared_listener import SharedListener
 from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.api.foreign.topic_cache import ItemCache, ServiceCache
 from ssgovern.api.http.backend import Backend
@@ -23,8 +25,9 @@ from ssgovern.errors import ConfigError
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit
+from ssgovern.transport.admission import Admission, PortGate
 from ssgovern.transport.descriptors import Descriptors
-from ssgovern.transport.listening import listen
+from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.tls import TlsListener
 from ssgovern.wire.pb import applied_pb2
 
@@ -60,6 +63,12 @@ class ProtocolContext:
     tls: PortTls | None
     start: Callable[[Coroutine[None, None, None], str], object]
     """Runs a named task until the ports have closed. If it raises, the node stops."""
+    admission: Admission
+    loads: PortLoads
+    shared_port: int
+    """The TCP port that this process shares with the machine's other processes; 0 if none."""
+    is_first_process: bool
+    """Whether this is the machine's first or only process. The others open only `shared_port`."""
     responses: Counter[str] = field(default_factory=Counter)
     """The number of responses with each outcome, for the metrics. Keep the set of outcomes small.
     """
@@ -79,6 +88,10 @@ class ProtocolContext:
     def keeper(self) -> InstanceWriter:
         """The name that older packages use for `instance_writer`."""
         return self.instance_writer
+
+    @property
+    def _gate(self) -> PortGate:
+        return PortGate(self.admission, f"the {self.name} port")
 
     def check_read(self, caller: Caller, key: ServiceKey) -> None:
         """Raise unless the caller may read a service."""
@@ -102,6 +115,10 @@ class ProtocolContext:
     @asynccontextmanager
     async def serving_http(self, host: str, port: int, dialect: Dialect) -> AsyncIterator[None]:
         """Serve HTTP during the block. Raises ConfigError if the address cannot be bound."""
+        if not self.is_first_process:
+            # A client reads its own writes only if all its connections reach the same node.
+            yield
+            return
         app = ForeignApp(self.name, dialect, self.access, self.audit, self.outside, self.count)
         server = HttpServer(
             app,
@@ -110,6 +127,7 @@ class ProtocolContext:
             self.descriptors,
             self.outside,
             dialect.body_bytes_max,
+            self._gate,
         )
         with self.binding(host, port):
             await server.start(host, port, None if self.tls is None else self.tls.listener)
@@ -134,16 +152,35 @@ class ProtocolContext:
         The port has TLS if the node has. `own_tls` replaces the node's listener, for example to
         offer ALPN. `plain` turns TLS off, for clients that cannot use it.
         """
-        served = TcpPort(self.name, self.connections_max, self.descriptors, self.count)
+        served = TcpPort(
+            self.name, self.connections_max, self.descriptors, self.admission.report, self.count
+        )
         accept: Callable[[], asyncio.Protocol] = partial(connection, served)
         if self.tls is not None and not plain:
             accept = (own_tls or self.tls.listener).accepting(accept, b"")
-        with self.binding(host, port):
-            listening = await listen(accept, host, port, backlog=4096)
+        is_shared = 0 < port == self.shared_port
+
+        async def bind() -> Listening:
+            with self.binding(host, port):
+                return await listen(
+                    accept, host, port, backlog=4096, gate=self._gate, is_shared=is_shared
+                )
+
+        listening: Listening | SharedListener
+        if is_shared:
+            listening = SharedListener(self.name, self.loads, bind)
+            await listening.update()
+        else:
+            listening = await bind()
+        served.stop_accepting = listening.close
         async with served.serving(self.access):
+            self.loads.connections[self.name] = served.connection_count
+            if isinstance(listening, SharedListener):
+                served.start(listening.run())
             try:
                 yield served
             finally:
+                self.loads.connections.pop(self.name, None)
                 listening.close()
                 if own_tls is not None:
                     own_tls.stop()

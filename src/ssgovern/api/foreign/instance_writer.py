@@ -22,6 +22,7 @@ from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.registry.entries import undecided
+from ssgovern.registry.expiry_hold import ExpiryHold
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit, Changed
 from ssgovern.service.events import changes_between
@@ -59,7 +60,10 @@ class InstanceWriter:
         cache: ServiceCache,
         access: Access,
         audit: Audit,
+        hold: ExpiryHold | None = None,
     ) -> None:
+        self.hold = hold or ExpiryHold()
+        """A port consults this before it removes an instance whose client seems to be gone."""
         self._protocol = protocol
         self._registrar = registrar
         self._cache = cache

@@ -19,6 +19,7 @@ from ssgovern.model.hosts import counted_as
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access
 from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.overload import OverloadReport, Shortage
 from ssgovern.transport.shares import Shares
 
 
@@ -86,9 +87,13 @@ class TcpPort:
         name: str,
         connections_max: int,
         descriptors: Descriptors,
+        overload: OverloadReport,
         count: Callable[[str], None],
     ) -> None:
+        self.stop_accepting: Callable[[], None] = lambda: None
+        """Closes the port's listener. Open connections stay."""
         self._name = name
+        self._overload = overload
         self._descriptors = descriptors
         self._count = count
         self._connections: dict[TcpConnection, None] = {}
@@ -96,6 +101,10 @@ class TcpPort:
         self._tasks: TaskGroup | None = None
         """None while the port is not serving."""
         self._running: dict[asyncio.Task[None], None] = {}
+
+    def connection_count(self) -> int:
+        """Return the number of open connections."""
+        return len(self._connections)
 
     @asynccontextmanager
     async def serving(self, access: Access) -> AsyncIterator[None]:
@@ -127,6 +136,8 @@ class TcpPort:
             return False
         if self._tasks is None or not self._shares.may_acquire(client):
             self._count("refused")
+            if self._tasks is not None:
+                self._overload.on_turned_away(f"the {self._name} port", Shortage.CONNECTIONS)
             return False
         self._shares.acquire(client)
         self._connections[connection] = None

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.checks import limits
 from ssgovern.model import ServiceKey, ShardId, shard_of
+from ssgovern.registry.expiry_hold import ExpiryHold
 from ssgovern.wire.pb import model_pb2
 
 _CRITICAL = model_pb2.CHECK_STATE_CRITICAL
@@ -102,8 +103,9 @@ class CheckScheduler:
     The argument `random` is a function that returns numbers from 0 to 1.
     """
 
-    def __init__(self, random: Callable[[], float]) -> None:
+    def __init__(self, random: Callable[[], float], hold: ExpiryHold | None = None) -> None:
         self._random = random
+        self._hold = hold or ExpiryHold()
         self._shards: dict[ShardId, dict[InstancePlace, dict[str, TimedCheck]]] = {}
         self._count = 0
         self._heap: list[tuple[float, int, TimedCheck]] = []
@@ -189,6 +191,9 @@ class CheckScheduler:
 
     def _set_due(self, timed: TimedCheck, due_ms: float) -> None:
         timed.due_ms = due_ms
+        self._queue(timed, due_ms)
+
+    def _queue(self, timed: TimedCheck, due_ms: float) -> None:
         # Postponing a check needs no new heap item. When `tick` pops the old item too early, it
         # pushes the check again with the new time.
         if timed.queued_ms is None or due_ms < timed.queued_ms:
@@ -217,6 +222,8 @@ class CheckScheduler:
                 self._ready.setdefault(check.origin, deque()).append(timed)
             elif check.state == _CRITICAL:
                 self._set_due(timed, now_ms + check.interval_ms)
+            elif self._hold.postpones(now_ms - timed.due_ms, check.interval_ms):
+                self._queue(timed, now_ms + _EXPIRY_RETRY_MS)
             else:
                 output = f"TTL expired: no report within {check.interval_ms / 1000:g} s"
                 expired.append(timed.change(CheckResult(_CRITICAL, output)))

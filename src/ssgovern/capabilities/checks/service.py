@@ -80,7 +80,7 @@ class CheckService:
 
     def attach(self, policy: TargetPolicy, runtime: Runtime) -> None:
         """Start following the registry. Call once, before the node leads a shard."""
-        self.timetable = CheckScheduler(runtime.rng.random)
+        self.timetable = CheckScheduler(runtime.rng.random, self._registry.sessions.hold)
         self._registry.check_policy = policy
         self._registry.check_runner = self
 

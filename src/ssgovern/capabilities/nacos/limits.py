@@ -34,6 +34,17 @@ NACOS_MERGE_MS = 100
 """Changes to a service within this time are merged into one push."""
 NACOS_RENEW_MS = 10_000
 """How often a node renews the leases of its connections' instances."""
+NACOS_HAND_OVER_MS = 15_000
+"""The most time that a stopping node spends on moving its clients. Our unit and chart allow 60 s,
+in which first a machine's further processes stop, and then its first one.
+"""
+NACOS_HANDED_OVER_PER_S = 200
+"""How many connections a stopping node moves in a second, unless its time requires more."""
+NACOS_REBALANCE_MS = 600_000
+"""For this long after a node has become ready, the nodes with more than their share move clients.
+"""
+NACOS_REBALANCED_PER_S = 50
+"""The most connections that one node moves for balance in a second."""
 NACOS_BATCH_MAX = 1_000
 """Instances in one batch."""
 NACOS_HELD_MAX = 10_000

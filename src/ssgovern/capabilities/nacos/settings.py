@@ -26,3 +26,8 @@ class NacosSettings(ProtocolSection):
     probe_persistent: Annotated[
         bool, Field(description="probe instances with ephemeral=false by TCP, as Nacos does")
     ] = True
+
+    @property
+    def shared_port(self) -> int:
+        """The gRPC port, whose clients keep their connections."""
+        return self.port + GRPC_PORT_OFFSET

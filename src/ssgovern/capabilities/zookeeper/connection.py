@@ -79,7 +79,7 @@ class ZooKeeperServer:
 
     def _close_all(self) -> None:
         for connection in list(self.connections):
-            connection.close("this node's copy of the services has failed")
+            connection.leave("this node's copy of the services has failed")
 
 
 class ZooKeeperConnection(TcpConnection):
@@ -162,14 +162,14 @@ class ZooKeeperConnection(TcpConnection):
             session.on_node_not_ready()
         elif self._is_working and not is_node_ready:
             # A client that was sent away may come back, and would wait until its session expires.
-            self.close("this node is not ready, and cannot resume its session in time")
+            self.leave("this node is not ready, and cannot resume its session in time")
 
     def _send(self, frame: bytes) -> None:
         if (transport := self.transport) is None or transport.is_closing():
             return
         transport.write(frame)
         if transport.get_write_buffer_size() > limits.UNSENT_BYTES_MAX:
-            self.close("it does not read its responses")
+            self.leave("it does not read its responses")
 
     def _start(self, work: Coroutine[None, None, None]) -> None:
         """Run a task, unless the connection has closed, and so perhaps the port."""
@@ -178,7 +178,7 @@ class ZooKeeperConnection(TcpConnection):
         else:
             self.port.start(work)
 
-    def _leave(self, reason: str) -> None:
+    def leave(self, reason: str) -> None:
         """Close for a fault that is not the client's, which has its whole time-out to resume."""
         self._grace_ms = limits.TIMEOUT_MS_MAX
         self.close(reason)
@@ -215,7 +215,7 @@ class ZooKeeperConnection(TcpConnection):
             self.close(error.message)
         except SsGovernError as error:
             self._context.count("unavailable")
-            self._leave(error.message)
+            self.leave(error.message)
         self._is_working = False
         if self._is_paused and self.transport is not None:
             self._is_paused = False
@@ -227,7 +227,7 @@ class ZooKeeperConnection(TcpConnection):
         if not hello.session_id:
             password = self._context.backend.runtime.random_bytes(wire.PASSWORD_BYTES)
         session = ClientSession(
-            self._context, password, timeout_ms, self.address, self._leave, self._start
+            self._context, password, timeout_ms, self.address, self.leave, self._start
         )
         if hello.session_id and not (
             hello.session_id == session_id_of(password)
@@ -243,7 +243,7 @@ class ZooKeeperConnection(TcpConnection):
         server.by_session[session.id] = self
         server.leases.add(session)
         self._session = session
-        self._requests = TreeRequests(server.tree, session, self._watcher, self._leave)
+        self._requests = TreeRequests(server.tree, session, self._watcher, self.leave)
         self._send(wire.accepted(timeout_ms, session.id, password))
 
     async def _serve(

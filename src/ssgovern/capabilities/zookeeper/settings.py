@@ -50,6 +50,11 @@ class ZooKeeperSettings(ProtocolSection):
         Field(ge=0, le=40_000, description="how long a session outlives its closed connection"),
     ] = 5_000
 
+    @property
+    def shared_port(self) -> int:
+        """The only port. Its clients keep their connections."""
+        return self.port
+
     @model_validator(mode="after")
     def _check_roots(self) -> Self:
         roots = self.dubbo_root, self.services_root, self.config_root

@@ -55,7 +55,14 @@ class Passwords:
 
     def __init__(self) -> None:
         self._threads: ThreadPoolExecutor | None = None
-        self._waiting = 0
+        self._waiting: list[float] = []
+        """When each unfinished job was submitted; oldest first."""
+
+    def delay_s(self) -> float:
+        """Return how long the oldest job has waited that no thread has started yet."""
+        if len(self._waiting) <= _THREADS:
+            return 0.0
+        return asyncio.get_running_loop().time() - self._waiting[_THREADS]
 
     async def hash(self, password: str) -> str:
         """Return the hash of a password. Raises InvalidArgumentError, OverloadedError."""
@@ -71,7 +78,7 @@ class Passwords:
         return bool(await self._run(_verify, hashed, password))
 
     async def _run(self, function: object, *args: str) -> object:
-        if self._waiting >= limits.ACCESS_PASSWORDS_WAITING_MAX:
+        if len(self._waiting) >= limits.ACCESS_PASSWORDS_WAITING_MAX:
             raise OverloadedError(
                 "too many password checks are queued: try again in a moment",
                 limit=limits.ACCESS_PASSWORDS_WAITING_MAX,
@@ -79,11 +86,12 @@ class Passwords:
         if self._threads is None:
             self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="ssgovern-password")
         assert callable(function)
-        self._waiting += 1
+        loop = asyncio.get_running_loop()
+        self._waiting.append(submitted_s := loop.time())
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._threads, function, *args)
+            return await loop.run_in_executor(self._threads, function, *args)
         finally:
-            self._waiting -= 1
+            self._waiting.remove(submitted_s)
 
     def close(self) -> None:
         """Stop the threads after their current jobs."""

@@ -132,6 +132,11 @@ class ProtocolSection(PortSection):
         Field(description="roles of clients without credentials, while access control is on"),
     ] = ""
 
+    @property
+    def shared_port(self) -> int:
+        """The TCP port that all processes of a machine serve; 0 if only the first has clients."""
+        return 0
+
 
 class ListenConfig(PortSection):
     """`[listen]`: the address on which the node accepts clients and peers."""

@@ -100,9 +100,12 @@ def _further(first: ServerConfig, number: int) -> ServerConfig:
         log=_changed(first.log, dir=str(directory_of(first.log.dir, number))),
         telemetry=_changed(first.section("telemetry"), start="never"),
         backup=_changed(first.section("backup"), dir=""),
-        # Only process 0 serves the protocols of other registries: their clients know only one port,
-        # and any node can answer all their requests.
-        **{name: _changed(section, port=0) for name, section in first.protocols.items()},
+        # Other products' clients know only one port, so it is either shared or process 0 has it.
+        **{
+            name: _changed(section, port=0)
+            for name, section in first.protocols.items()
+            if not section.shared_port
+        },
     )
 
 

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from ssgovern.node.metrics.histogram import Histogram
     from ssgovern.node.tls.ports import NodeTls
     from ssgovern.transport.descriptors import Descriptors
+    from ssgovern.transport.overload import OverloadReport
 
 _SLOW_WRITE_S = 0.1
 _FILES_S = 5.0
@@ -57,6 +58,7 @@ class OwnFacts:
     tls: NodeTls | None
     secrets: ClusterSecrets
     descriptors: Descriptors
+    overload: OverloadReport
     write_times: Histogram
     process: ProcessSources
 
@@ -78,6 +80,8 @@ class OwnFacts:
         facts.status.details.ClearField("periods")
         machine.add_disk(facts, self.config.data_dir, identity.FILE)
         self._add_files(facts)
+        for (port, shortage), episode in self.overload.recent().items():
+            facts.overloads.add(shortage=shortage, port=port, turned_away=episode.turned_away)
         for capability, add in with_component(lambda each: each.facts):
             add(self.server.services[capability.name], facts)
         if is_thorough:

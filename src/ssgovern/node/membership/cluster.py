@@ -116,6 +116,8 @@ class ClusterMembership:
         """Whether the node stops because the cluster has removed it for good."""
         self._callers: dict[NodeId, str] = {}
         """The addresses of the last few nodes that connected but are not listed in the metadata."""
+        self.on_port_load: Callable[[bytes], bytes]
+        """Answers a `PortLoad` request. The node sets it before it listens."""
         # Set by `attach`.
         self._group: TaskGroup
         self._host: ShardHost
@@ -409,6 +411,8 @@ class ClusterMembership:
     async def on_peer_request(self, source: NodeId, type_: int, body: bytes) -> bytes:
         if type_ == MessageType.REACH:
             return await self._witness.answer(source, body)
+        if type_ == MessageType.PORT_LOAD:
+            return self.on_port_load(body)
         if self.candidate is None:
             controller = self.metadata.controller_id
             known = self.metadata.state.nodes.get(controller)

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 from ssgovern.wire.pb import native_pb2 as ssgovern_dot_v1_dot_native__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18ssgovern/v1/health.proto\x12\x0bssgovern.v1\x1a\x18ssgovern/v1/native.proto\"8\n\rHealthRequest\x12\'\n\x05\x64\x65pth\x18\x01 \x01(\x0e\x32\x18.ssgovern.v1.HealthDepth\"\xd6\x01\n\x0eHealthResponse\x12,\n\x08\x66indings\x18\x01 \x03(\x0b\x32\x1a.ssgovern.v1.HealthFinding\x12;\n\x08versions\x18\x02 \x03(\x0b\x32).ssgovern.v1.HealthResponse.VersionsEntry\x12(\n\x07reports\x18\x03 \x03(\x0b\x32\x17.ssgovern.v1.NodeReport\x1a/\n\rVersionsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"|\n\rHealthFinding\x12\r\n\x05\x63heck\x18\x01 \x01(\t\x12\r\n\x05level\x18\x02 \x01(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x0e\n\x06remedy\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x05 \x01(\t\x12\r\n\x05nodes\x18\x06 \x03(\x04\x12\r\n\x05\x63\x61use\x18\x07 \x01(\t\"\x91\x01\n\nNodeReport\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\x12%\n\x05\x66\x61\x63ts\x18\x02 \x01(\x0b\x32\x16.ssgovern.v1.NodeFacts\x12\x10\n\x08is_older\x18\x03 \x01(\x08\x12\r\n\x05\x65rror\x18\x04 \x01(\t\x12\x14\n\x0c\x61head_ms_min\x18\x05 \x01(\x12\x12\x14\n\x0c\x61head_ms_max\x18\x06 \x01(\x12\"\x9b\x07\n\tNodeFacts\x12+\n\x06status\x18\x01 \x01(\x0b\x32\x1b.ssgovern.v1.StatusResponse\x12\x13\n\x0breceived_ms\x18\x02 \x01(\x04\x12\x13\n\x0b\x61nswered_ms\x18\x03 \x01(\x04\x12\x36\n\x08settings\x18\x04 \x03(\x0b\x32$.ssgovern.v1.NodeFacts.SettingsEntry\x12-\n\x07secrets\x18\x05 \x01(\x0b\x32\x1c.ssgovern.v1.AcceptedSecrets\x12#\n\x04keys\x18\x06 \x01(\x0b\x32\x15.ssgovern.v1.KeyFacts\x12\x33\n\x0c\x63\x65rtificates\x18\x07 \x03(\x0b\x32\x1d.ssgovern.v1.CertificateFacts\x12\x41\n\x0erejected_files\x18\x08 \x03(\x0b\x32).ssgovern.v1.NodeFacts.RejectedFilesEntry\x12%\n\x05links\x18\t \x03(\x0b\x32\x16.ssgovern.v1.LinkFacts\x12\x17\n\x0f\x64isk_free_bytes\x18\n \x01(\x04\x12\x12\n\ndisk_fault\x18\x0b \x01(\t\x12\x17\n\x0f\x64\x65scriptors_max\x18\x0c \x01(\x04\x12\x18\n\x10\x64\x65scriptors_open\x18\r \x01(\x04\x12\x0c\n\x04slow\x18\x0e \x01(\x08\x12*\n\x07machine\x18\x0f \x01(\x0b\x32\x19.ssgovern.v1.MachineFacts\x12\x0f\n\x07metrics\x18\x10 \x01(\t\x12\x10\n\x08warnings\x18\x11 \x03(\t\x12(\n\x06\x62\x61\x63kup\x18\x12 \x01(\x0b\x32\x18.ssgovern.v1.BackupFacts\x12\x41\n\x0e\x65xpired_tokens\x18\x13 \x03(\x0b\x32).ssgovern.v1.NodeFacts.ExpiredTokensEntry\x12)\n\x07notices\x18\x14 \x01(\x0b\x32\x18.ssgovern.v1.NoticeFacts\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x34\n\x12RejectedFilesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1aP\n\x12\x45xpiredTokensEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12)\n\x05value\x18\x02 \x01(\x0b\x32\x1a.ssgovern.v1.TokenRefusals:\x02\x38\x01\"\\\n\x0b\x42\x61\x63kupFacts\x12\x10\n\x08taken_ms\x18\x01 \x01(\x04\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\x12\x13\n\x0blacks_space\x18\x03 \x01(\x08\x12\x15\n\rlacks_cluster\x18\x04 \x01(\x08\"\r\n\x0b\x42\x61\x63kupTaken\"/\n\rTokenRefusals\x12\r\n\x05\x63ount\x18\x01 \x01(\x04\x12\x0f\n\x07last_ms\x18\x02 \x01(\x04\"2\n\x0bNoticeFacts\x12\x11\n\treceivers\x18\x01 \x03(\t\x12\x10\n\x08problems\x18\x02 \x03(\t\"t\n\x08KeyFacts\x12\x0c\n\x04held\x18\x01 \x03(\t\x12-\n\x04used\x18\x02 \x03(\x0b\x32\x1f.ssgovern.v1.KeyFacts.UsedEntry\x1a+\n\tUsedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"P\n\x10\x43\x65rtificateFacts\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\x15\n\rnot_before_ms\x18\x02 \x01(\x12\x12\x14\n\x0cnot_after_ms\x18\x03 \x01(\x12\"i\n\tLinkFacts\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\x12\x15\n\rround_trip_us\x18\x03 \x01(\r\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x12\x14\n\x0clost_percent\x18\x05 \x01(\r\"\xed\x04\n\x0cMachineFacts\x12\x11\n\thost_name\x18\x01 \x01(\t\x12\x10\n\x08platform\x18\x02 \x01(\t\x12\x11\n\tdata_path\x18\x03 \x01(\t\x12\x13\n\x0b\x66ile_system\x18\x04 \x01(\t\x12\x0f\n\x07\x65xposed\x18\x05 \x03(\t\x12\x15\n\ris_supervised\x18\x06 \x01(\x08\x12\x18\n\x10memory_bytes_max\x18\x07 \x01(\x04\x12\x12\n\nlog_writes\x18\x08 \x01(\x04\x12\x17\n\x0flog_writes_slow\x18\t \x01(\x04\x12\x1b\n\x13\x63onnections_refused\x18\n \x01(\x04\x12\x17\n\x0fhas_weak_secret\x18\x0b \x01(\x08\x12\x1c\n\x14is_access_controlled\x18\x0c \x01(\x08\x12\x1b\n\x13\x63\x65rtificate_reloads\x18\r \x01(\r\x12\x18\n\x10\x63hanged_settings\x18\x0e \x03(\t\x12\x1b\n\x13\x63onfiguration_fault\x18\x0f \x01(\t\x12\x44\n\x0erejected_nodes\x18\x10 \x03(\x0b\x32,.ssgovern.v1.MachineFacts.RejectedNodesEntry\x12\x46\n\x0frejected_causes\x18\x11 \x03(\x0b\x32-.ssgovern.v1.MachineFacts.RejectedCausesEntry\x1a\x34\n\x12RejectedNodesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x35\n\x13RejectedCausesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01*G\n\x0bHealthDepth\x12\x12\n\x0eHEALTH_VERDICT\x10\x00\x12\x11\n\rHEALTH_DOCTOR\x10\x01\x12\x11\n\rHEALTH_BUNDLE\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18ssgovern/v1/health.proto\x12\x0bssgovern.v1\x1a\x18ssgovern/v1/native.proto\"8\n\rHealthRequest\x12\'\n\x05\x64\x65pth\x18\x01 \x01(\x0e\x32\x18.ssgovern.v1.HealthDepth\"\xd6\x01\n\x0eHealthResponse\x12,\n\x08\x66indings\x18\x01 \x03(\x0b\x32\x1a.ssgovern.v1.HealthFinding\x12;\n\x08versions\x18\x02 \x03(\x0b\x32).ssgovern.v1.HealthResponse.VersionsEntry\x12(\n\x07reports\x18\x03 \x03(\x0b\x32\x17.ssgovern.v1.NodeReport\x1a/\n\rVersionsEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"|\n\rHealthFinding\x12\r\n\x05\x63heck\x18\x01 \x01(\t\x12\r\n\x05level\x18\x02 \x01(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\x12\x0e\n\x06remedy\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x05 \x01(\t\x12\r\n\x05nodes\x18\x06 \x03(\x04\x12\r\n\x05\x63\x61use\x18\x07 \x01(\t\"\x91\x01\n\nNodeReport\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\x12%\n\x05\x66\x61\x63ts\x18\x02 \x01(\x0b\x32\x16.ssgovern.v1.NodeFacts\x12\x10\n\x08is_older\x18\x03 \x01(\x08\x12\r\n\x05\x65rror\x18\x04 \x01(\t\x12\x14\n\x0c\x61head_ms_min\x18\x05 \x01(\x12\x12\x14\n\x0c\x61head_ms_max\x18\x06 \x01(\x12\"\xca\x07\n\tNodeFacts\x12+\n\x06status\x18\x01 \x01(\x0b\x32\x1b.ssgovern.v1.StatusResponse\x12\x13\n\x0breceived_ms\x18\x02 \x01(\x04\x12\x13\n\x0b\x61nswered_ms\x18\x03 \x01(\x04\x12\x36\n\x08settings\x18\x04 \x03(\x0b\x32$.ssgovern.v1.NodeFacts.SettingsEntry\x12-\n\x07secrets\x18\x05 \x01(\x0b\x32\x1c.ssgovern.v1.AcceptedSecrets\x12#\n\x04keys\x18\x06 \x01(\x0b\x32\x15.ssgovern.v1.KeyFacts\x12\x33\n\x0c\x63\x65rtificates\x18\x07 \x03(\x0b\x32\x1d.ssgovern.v1.CertificateFacts\x12\x41\n\x0erejected_files\x18\x08 \x03(\x0b\x32).ssgovern.v1.NodeFacts.RejectedFilesEntry\x12%\n\x05links\x18\t \x03(\x0b\x32\x16.ssgovern.v1.LinkFacts\x12\x17\n\x0f\x64isk_free_bytes\x18\n \x01(\x04\x12\x12\n\ndisk_fault\x18\x0b \x01(\t\x12\x17\n\x0f\x64\x65scriptors_max\x18\x0c \x01(\x04\x12\x18\n\x10\x64\x65scriptors_open\x18\r \x01(\x04\x12\x0c\n\x04slow\x18\x0e \x01(\x08\x12*\n\x07machine\x18\x0f \x01(\x0b\x32\x19.ssgovern.v1.MachineFacts\x12\x0f\n\x07metrics\x18\x10 \x01(\t\x12\x10\n\x08warnings\x18\x11 \x03(\t\x12(\n\x06\x62\x61\x63kup\x18\x12 \x01(\x0b\x32\x18.ssgovern.v1.BackupFacts\x12\x41\n\x0e\x65xpired_tokens\x18\x13 \x03(\x0b\x32).ssgovern.v1.NodeFacts.ExpiredTokensEntry\x12)\n\x07notices\x18\x14 \x01(\x0b\x32\x18.ssgovern.v1.NoticeFacts\x12-\n\toverloads\x18\x15 \x03(\x0b\x32\x1a.ssgovern.v1.OverloadFacts\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x34\n\x12RejectedFilesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1aP\n\x12\x45xpiredTokensEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12)\n\x05value\x18\x02 \x01(\x0b\x32\x1a.ssgovern.v1.TokenRefusals:\x02\x38\x01\"D\n\rOverloadFacts\x12\x10\n\x08shortage\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\t\x12\x13\n\x0bturned_away\x18\x03 \x01(\x04\"\\\n\x0b\x42\x61\x63kupFacts\x12\x10\n\x08taken_ms\x18\x01 \x01(\x04\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\x12\x13\n\x0blacks_space\x18\x03 \x01(\x08\x12\x15\n\rlacks_cluster\x18\x04 \x01(\x08\"\r\n\x0b\x42\x61\x63kupTaken\"/\n\rTokenRefusals\x12\r\n\x05\x63ount\x18\x01 \x01(\x04\x12\x0f\n\x07last_ms\x18\x02 \x01(\x04\"2\n\x0bNoticeFacts\x12\x11\n\treceivers\x18\x01 \x03(\t\x12\x10\n\x08problems\x18\x02 \x03(\t\"t\n\x08KeyFacts\x12\x0c\n\x04held\x18\x01 \x03(\t\x12-\n\x04used\x18\x02 \x03(\x0b\x32\x1f.ssgovern.v1.KeyFacts.UsedEntry\x1a+\n\tUsedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"P\n\x10\x43\x65rtificateFacts\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\x15\n\rnot_before_ms\x18\x02 \x01(\x12\x12\x14\n\x0cnot_after_ms\x18\x03 \x01(\x12\"i\n\tLinkFacts\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\x12\x15\n\rround_trip_us\x18\x03 \x01(\r\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x12\x14\n\x0clost_percent\x18\x05 \x01(\r\"\xed\x04\n\x0cMachineFacts\x12\x11\n\thost_name\x18\x01 \x01(\t\x12\x10\n\x08platform\x18\x02 \x01(\t\x12\x11\n\tdata_path\x18\x03 \x01(\t\x12\x13\n\x0b\x66ile_system\x18\x04 \x01(\t\x12\x0f\n\x07\x65xposed\x18\x05 \x03(\t\x12\x15\n\ris_supervised\x18\x06 \x01(\x08\x12\x18\n\x10memory_bytes_max\x18\x07 \x01(\x04\x12\x12\n\nlog_writes\x18\x08 \x01(\x04\x12\x17\n\x0flog_writes_slow\x18\t \x01(\x04\x12\x1b\n\x13\x63onnections_refused\x18\n \x01(\x04\x12\x17\n\x0fhas_weak_secret\x18\x0b \x01(\x08\x12\x1c\n\x14is_access_controlled\x18\x0c \x01(\x08\x12\x1b\n\x13\x63\x65rtificate_reloads\x18\r \x01(\r\x12\x18\n\x10\x63hanged_settings\x18\x0e \x03(\t\x12\x1b\n\x13\x63onfiguration_fault\x18\x0f \x01(\t\x12\x44\n\x0erejected_nodes\x18\x10 \x03(\x0b\x32,.ssgovern.v1.MachineFacts.RejectedNodesEntry\x12\x46\n\x0frejected_causes\x18\x11 \x03(\x0b\x32-.ssgovern.v1.MachineFacts.RejectedCausesEntry\x1a\x34\n\x12RejectedNodesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x35\n\x13RejectedCausesEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01*G\n\x0bHealthDepth\x12\x12\n\x0eHEALTH_VERDICT\x10\x00\x12\x11\n\rHEALTH_DOCTOR\x10\x01\x12\x11\n\rHEALTH_BUNDLE\x10\x02\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,8 +35,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MACHINEFACTS_REJECTEDNODESENTRY']._serialized_options = b'8\001'
   _globals['_MACHINEFACTS_REJECTEDCAUSESENTRY']._loaded_options = None
   _globals['_MACHINEFACTS_REJECTEDCAUSESENTRY']._serialized_options = b'8\001'
-  _globals['_HEALTHDEPTH']._serialized_start=2683
-  _globals['_HEALTHDEPTH']._serialized_end=2754
+  _globals['_HEALTHDEPTH']._serialized_start=2800
+  _globals['_HEALTHDEPTH']._serialized_end=2871
   _globals['_HEALTHREQUEST']._serialized_start=67
   _globals['_HEALTHREQUEST']._serialized_end=123
   _globals['_HEALTHRESPONSE']._serialized_start=126
@@ -48,33 +48,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_NODEREPORT']._serialized_start=469
   _globals['_NODEREPORT']._serialized_end=614
   _globals['_NODEFACTS']._serialized_start=617
-  _globals['_NODEFACTS']._serialized_end=1540
-  _globals['_NODEFACTS_SETTINGSENTRY']._serialized_start=1357
-  _globals['_NODEFACTS_SETTINGSENTRY']._serialized_end=1404
-  _globals['_NODEFACTS_REJECTEDFILESENTRY']._serialized_start=1406
-  _globals['_NODEFACTS_REJECTEDFILESENTRY']._serialized_end=1458
-  _globals['_NODEFACTS_EXPIREDTOKENSENTRY']._serialized_start=1460
-  _globals['_NODEFACTS_EXPIREDTOKENSENTRY']._serialized_end=1540
-  _globals['_BACKUPFACTS']._serialized_start=1542
-  _globals['_BACKUPFACTS']._serialized_end=1634
-  _globals['_BACKUPTAKEN']._serialized_start=1636
-  _globals['_BACKUPTAKEN']._serialized_end=1649
-  _globals['_TOKENREFUSALS']._serialized_start=1651
-  _globals['_TOKENREFUSALS']._serialized_end=1698
-  _globals['_NOTICEFACTS']._serialized_start=1700
-  _globals['_NOTICEFACTS']._serialized_end=1750
-  _globals['_KEYFACTS']._serialized_start=1752
-  _globals['_KEYFACTS']._serialized_end=1868
-  _globals['_KEYFACTS_USEDENTRY']._serialized_start=1825
-  _globals['_KEYFACTS_USEDENTRY']._serialized_end=1868
-  _globals['_CERTIFICATEFACTS']._serialized_start=1870
-  _globals['_CERTIFICATEFACTS']._serialized_end=1950
-  _globals['_LINKFACTS']._serialized_start=1952
-  _globals['_LINKFACTS']._serialized_end=2057
-  _globals['_MACHINEFACTS']._serialized_start=2060
-  _globals['_MACHINEFACTS']._serialized_end=2681
-  _globals['_MACHINEFACTS_REJECTEDNODESENTRY']._serialized_start=2574
-  _globals['_MACHINEFACTS_REJECTEDNODESENTRY']._serialized_end=2626
-  _globals['_MACHINEFACTS_REJECTEDCAUSESENTRY']._serialized_start=2628
-  _globals['_MACHINEFACTS_REJECTEDCAUSESENTRY']._serialized_end=2681
+  _globals['_NODEFACTS']._serialized_end=1587
+  _globals['_NODEFACTS_SETTINGSENTRY']._serialized_start=1404
+  _globals['_NODEFACTS_SETTINGSENTRY']._serialized_end=1451
+  _globals['_NODEFACTS_REJECTEDFILESENTRY']._serialized_start=1453
+  _globals['_NODEFACTS_REJECTEDFILESENTRY']._serialized_end=1505
+  _globals['_NODEFACTS_EXPIREDTOKENSENTRY']._serialized_start=1507
+  _globals['_NODEFACTS_EXPIREDTOKENSENTRY']._serialized_end=1587
+  _globals['_OVERLOADFACTS']._serialized_start=1589
+  _globals['_OVERLOADFACTS']._serialized_end=1657
+  _globals['_BACKUPFACTS']._serialized_start=1659
+  _globals['_BACKUPFACTS']._serialized_end=1751
+  _globals['_BACKUPTAKEN']._serialized_start=1753
+  _globals['_BACKUPTAKEN']._serialized_end=1766
+  _globals['_TOKENREFUSALS']._serialized_start=1768
+  _globals['_TOKENREFUSALS']._serialized_end=1815
+  _globals['_NOTICEFACTS']._serialized_start=1817
+  _globals['_NOTICEFACTS']._serialized_end=1867
+  _globals['_KEYFACTS']._serialized_start=1869
+  _globals['_KEYFACTS']._serialized_end=1985
+  _globals['_KEYFACTS_USEDENTRY']._serialized_start=1942
+  _globals['_KEYFACTS_USEDENTRY']._serialized_end=1985
+  _globals['_CERTIFICATEFACTS']._serialized_start=1987
+  _globals['_CERTIFICATEFACTS']._serialized_end=2067
+  _globals['_LINKFACTS']._serialized_start=2069
+  _globals['_LINKFACTS']._serialized_end=2174
+  _globals['_MACHINEFACTS']._serialized_start=2177
+  _globals['_MACHINEFACTS']._serialized_end=2798
+  _globals['_MACHINEFACTS_REJECTEDNODESENTRY']._serialized_start=2691
+  _globals['_MACHINEFACTS_REJECTEDNODESENTRY']._serialized_end=2743
+  _globals['_MACHINEFACTS_REJECTEDCAUSESENTRY']._serialized_start=2745
+  _globals['_MACHINEFACTS_REJECTEDCAUSESENTRY']._serialized_end=2798
 # @@protoc_insertion_point(module_scope)

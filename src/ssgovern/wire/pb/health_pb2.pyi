@@ -75,7 +75,7 @@ class NodeReport(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., facts: _Optional[_Union[NodeFacts, _Mapping]] = ..., is_older: _Optional[bool] = ..., error: _Optional[str] = ..., ahead_ms_min: _Optional[int] = ..., ahead_ms_max: _Optional[int] = ...) -> None: ...
 
 class NodeFacts(_message.Message):
-    __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices")
+    __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices", "overloads")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -117,6 +117,7 @@ class NodeFacts(_message.Message):
     BACKUP_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_TOKENS_FIELD_NUMBER: _ClassVar[int]
     NOTICES_FIELD_NUMBER: _ClassVar[int]
+    OVERLOADS_FIELD_NUMBER: _ClassVar[int]
     status: _native_pb2.StatusResponse
     received_ms: int
     answered_ms: int
@@ -137,7 +138,18 @@ class NodeFacts(_message.Message):
     backup: BackupFacts
     expired_tokens: _containers.MessageMap[str, TokenRefusals]
     notices: NoticeFacts
-    def __init__(self, status: _Optional[_Union[_native_pb2.StatusResponse, _Mapping]] = ..., received_ms: _Optional[int] = ..., answered_ms: _Optional[int] = ..., settings: _Optional[_Mapping[str, str]] = ..., secrets: _Optional[_Union[_native_pb2.AcceptedSecrets, _Mapping]] = ..., keys: _Optional[_Union[KeyFacts, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[CertificateFacts, _Mapping]]] = ..., rejected_files: _Optional[_Mapping[str, str]] = ..., links: _Optional[_Iterable[_Union[LinkFacts, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_fault: _Optional[str] = ..., descriptors_max: _Optional[int] = ..., descriptors_open: _Optional[int] = ..., slow: _Optional[bool] = ..., machine: _Optional[_Union[MachineFacts, _Mapping]] = ..., metrics: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupFacts, _Mapping]] = ..., expired_tokens: _Optional[_Mapping[str, TokenRefusals]] = ..., notices: _Optional[_Union[NoticeFacts, _Mapping]] = ...) -> None: ...
+    overloads: _containers.RepeatedCompositeFieldContainer[OverloadFacts]
+    def __init__(self, status: _Optional[_Union[_native_pb2.StatusResponse, _Mapping]] = ..., received_ms: _Optional[int] = ..., answered_ms: _Optional[int] = ..., settings: _Optional[_Mapping[str, str]] = ..., secrets: _Optional[_Union[_native_pb2.AcceptedSecrets, _Mapping]] = ..., keys: _Optional[_Union[KeyFacts, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[CertificateFacts, _Mapping]]] = ..., rejected_files: _Optional[_Mapping[str, str]] = ..., links: _Optional[_Iterable[_Union[LinkFacts, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_fault: _Optional[str] = ..., descriptors_max: _Optional[int] = ..., descriptors_open: _Optional[int] = ..., slow: _Optional[bool] = ..., machine: _Optional[_Union[MachineFacts, _Mapping]] = ..., metrics: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupFacts, _Mapping]] = ..., expired_tokens: _Optional[_Mapping[str, TokenRefusals]] = ..., notices: _Optional[_Union[NoticeFacts, _Mapping]] = ..., overloads: _Optional[_Iterable[_Union[OverloadFacts, _Mapping]]] = ...) -> None: ...
+
+class OverloadFacts(_message.Message):
+    __slots__ = ("shortage", "port", "turned_away")
+    SHORTAGE_FIELD_NUMBER: _ClassVar[int]
+    PORT_FIELD_NUMBER: _ClassVar[int]
+    TURNED_AWAY_FIELD_NUMBER: _ClassVar[int]
+    shortage: str
+    port: str
+    turned_away: int
+    def __init__(self, shortage: _Optional[str] = ..., port: _Optional[str] = ..., turned_away: _Optional[int] = ...) -> None: ...
 
 class BackupFacts(_message.Message):
     __slots__ = ("taken_ms", "failure", "lacks_space", "lacks_cluster")

@@ -119,6 +119,23 @@ class ReachResponse(_message.Message):
     index: int
     def __init__(self, reached: _Optional[_Iterable[int]] = ..., is_needed: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
 
+class PortLoad(_message.Message):
+    __slots__ = ("is_overloaded", "ready_ms", "connections")
+    class ConnectionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    IS_OVERLOADED_FIELD_NUMBER: _ClassVar[int]
+    READY_MS_FIELD_NUMBER: _ClassVar[int]
+    CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
+    is_overloaded: bool
+    ready_ms: int
+    connections: _containers.ScalarMap[str, int]
+    def __init__(self, is_overloaded: _Optional[bool] = ..., ready_ms: _Optional[int] = ..., connections: _Optional[_Mapping[str, int]] = ...) -> None: ...
+
 class RaftConfig(_message.Message):
     __slots__ = ("voters", "outgoing", "learners")
     VOTERS_FIELD_NUMBER: _ClassVar[int]

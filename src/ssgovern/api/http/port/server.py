@@ -42,8 +42,10 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model.hosts import counted_as
+from ssgovern.transport.admission import PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
+from ssgovern.transport.overload import Shortage
 from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.http")
@@ -88,6 +90,7 @@ class HttpServer:
         body_bytes_max: Callable[[str, str], int] = lambda _method, _path: (
             limits.HTTP_BODY_BYTES_MAX
         ),
+        gate: PortGate | None = None,
     ) -> None:
         """`body_bytes_max(method, path)` may allow a route larger bodies than the default."""
         self.bounds = bounds or Bounds()
@@ -99,6 +102,7 @@ class HttpServer:
         self.body_bytes_max = body_bytes_max
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
+        self._gate = gate
         self._config = Config(
             app,
             http=HttpConnection,
@@ -129,7 +133,11 @@ class HttpServer:
             return HttpConnection(self, self._config, self._state)
 
         self._server = await listen(
-            accept if tls is None else tls.accepting(accept, _NO_TLS), host, port, backlog=4096
+            accept if tls is None else tls.accepting(accept, _NO_TLS),
+            host,
+            port,
+            backlog=4096,
+            gate=self._gate,
         )
         self._sweep(loop)
         return self._server.address
@@ -184,7 +192,7 @@ class HttpServer:
         if self._descriptors.are_short(connection.transport):
             connection.is_spare = not self._make_room(connection)
         if self.room.is_crowded and not self._make_room(connection):
-            self._log_full(connection.address)
+            self._report_full(connection.address)
             raise OverloadedError(_NO_ROOM)
 
     def make_busy(self, connection: HttpConnection, address: str) -> None:
@@ -201,7 +209,7 @@ class HttpServer:
         try:
             self.room.check(address)
         except OverloadedError:
-            self._log_full(address)
+            self._report_full(address)
             raise
         if self.room.is_full:
             self._make_room(connection)
@@ -219,7 +227,10 @@ class HttpServer:
         self.room.on_closing(connection)
         connection.transport.close()
 
-    def _log_full(self, address: str) -> None:
+    def _report_full(self, address: str) -> None:
+        if self._gate is not None:
+            report = self._gate.admission.report
+            report.on_turned_away(self._gate.port, Shortage.CONNECTIONS, is_logged=True)
         now_s = asyncio.get_running_loop().time()
         if now_s - self._full_logged_s >= limits.REJECTIONS_LOG_MS / 1000.0:
             self._full_logged_s = now_s

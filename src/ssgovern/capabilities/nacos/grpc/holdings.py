@@ -60,6 +60,8 @@ class NacosHoldings:
     """The instances of all connections of one node. Requests raise `SsGovernError`s."""
 
     def __init__(self, parts: NacosParts) -> None:
+        self.is_stopping = False
+        """Whether the node is moving all its clients away before it stops."""
         self._naming = parts.naming
         self._context = parts.context
         self._leases = ConnectionLeases(parts.context.instance_writer)
@@ -94,8 +96,14 @@ class NacosHoldings:
 
     def on_closed(self, session: NacosSession) -> None:
         """Start the grace period of a lost connection."""
-        if (holder := self._holders.pop(session, None)) is not None:
+        holder = self._holders.pop(session, None)
+        if holder is None:
+            return
+        if not session.keeps_lease:
             self._leases.on_closed(holder, PYTHON_GRACE_S if session.is_python else GRACE_S)
+        # A stopping node renews until its end, for a client that knows no other address.
+        elif not self.is_stopping:
+            self._leases.on_closed(holder, holder.lifetime.remove_after_ms / 1000.0)
 
     def check_rights(self, session: NacosSession) -> None:
         """Raise if a connection has lost the right to one of its instances."""
@@ -122,7 +130,7 @@ class _Holder:
         self._context = context
         self._writer = context.instance_writer
         self._session = session
-        self._lifetime = _PYTHON_LIFETIME if session.is_python else _LIFETIME
+        self.lifetime = _PYTHON_LIFETIME if session.is_python else _LIFETIME
         self._count = 0
         """The number of instances across all services."""
 
@@ -161,7 +169,7 @@ class _Holder:
         published, encoded = self.services[key], _encoded(instance)
         try:
             before = await self._writer.register(
-                published.caller, key, instance, self._lifetime, holder=self._session.id
+                published.caller, key, instance, self.lifetime, holder=self._session.id
             )
         except (UnavailableError, DeadlineExceededError):
             self._count += instance.id not in published.instances
@@ -215,7 +223,7 @@ class _Holder:
                     published.caller,
                     name.key,
                     model_pb2.Instance.FromString(encoded),
-                    self._lifetime,
+                    self.lifetime,
                     holder=self._session.id,
                     # Clients see the registration of an instance's newest owner. So if the instance
                     # already exists, join as its oldest owner, in order not to hide a newer

@@ -123,7 +123,7 @@ class GrpcRequests:
             return self._failure(type_, request_id, _FORBIDDEN, error.message)
         except CacheFullError as error:
             # This is the only error after which a Java client leaves a node that is healthy.
-            session.was_sent_away = True
+            session.was_sent_away = session.keeps_lease = True
             return self._failure(_ERROR, request_id, _UNREGISTERED, error.message)
         except SsGovernError as error:
             is_absent = isinstance(error, NotFoundError) and payload.type == "ConfigQueryRequest"

@@ -22,6 +22,7 @@ from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.followers import listening_client
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
 from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server
+from ssgovern.capabilities.nacos.grpc.moves import ClientMoves
 from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload
 from ssgovern.capabilities.nacos.grpc.requests import GrpcRequests
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
@@ -51,6 +52,9 @@ class GrpcPort:
         self.holdings = NacosHoldings(parts)
         self.subscriptions = NacosSubscriptions(parts)
         self.requests = GrpcRequests(parts, self.holdings, self.subscriptions)
+        self.moves = ClientMoves(
+            self.context, self.subscriptions.new_push("ConnectResetRequest", {})
+        )
         self.loop = asyncio.get_running_loop()
         self.reads = ReadQueue(lambda: False, nacos_limits.NACOS_READ_BUDGET_BYTES)
         """Keeps iterations short, because a write or a first read needs several of them."""
@@ -68,7 +72,14 @@ class GrpcPort:
             served.start(self.holdings.remove_lost())
             served.start(self.subscriptions.push_changes())
             served.start(self._sweep())
+            served.start(self.moves.rebalance())
+            context.admission.queue_delays.append(self.reads.delay_s)
+            context.loads.before_stop.append(partial(self._hand_over, served))
             yield
+
+    async def _hand_over(self, served: TcpPort) -> None:
+        self.holdings.is_stopping = True
+        await self.moves.hand_over(served)
 
     async def _sweep(self) -> None:
         while True:
@@ -117,6 +128,7 @@ class GrpcConnection(TcpConnection):
             self.session.is_open = False
             grpc.subscriptions.on_closed(self.session)
             grpc.holdings.on_closed(self.session)
+            grpc.moves.on_closed(self.session)
             self.session = None
 
     def check_rights(self) -> None:
@@ -192,7 +204,7 @@ class GrpcConnection(TcpConnection):
     def _on_unary(self, call: GrpcCall, message: bytes | None) -> None:
         if call.path != _UNARY:
             self._http2.end(call, CallStatus.UNIMPLEMENTED)
-        elif message is None:
+        elif message is None or call.is_reset:
             self._http2.end(call, CallStatus.INTERNAL)
         else:
             begun = self._grpc.requests.begin(message, self._id, is_set_up=self.session is not None)
@@ -243,6 +255,8 @@ class GrpcConnection(TcpConnection):
         client = listening_client(self._id, self.address, app, identity)
         version = body.text("clientVersion")
         self.session = NacosSession(self._id, version, client, self._push, self.close)
+        origin = self.address, payload.client_ip, app, labels.get("module", "")
+        self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()
         # Clients that send an ability table wait for this acknowledgement. Other clients cannot
         # parse it.
@@ -280,4 +294,6 @@ class GrpcConnection(TcpConnection):
             else nacos_limits.NACOS_BUFFERED_BYTES_MAX
         )
         if used > most:
+            if self.session is not None:
+                self.session.keeps_lease = True
             self.close(f"{used} bytes are buffered for it")

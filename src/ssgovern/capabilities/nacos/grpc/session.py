@@ -44,18 +44,25 @@ class NacosSession:
         self.id = id_
         """Unique in the cluster."""
         self.is_python = "python" in client_version.lower()
+        self.is_java = client_version.startswith("Nacos-Java-Client")
         self.client = client
         self.is_open = True
         self.was_sent_away = False
         """Whether the node has told the client to reconnect, for lack of room."""
+        self.keeps_lease = False
+        """Whether the node made the client reconnect, so that a close is no sign of its death."""
         self.send = send
-        self.close = close
-        """Closes the connection. The client then reconnects and repeats its requests."""
+        self._close = close
         self._by_topic: dict[Hashable, _InFlight] = {}
         self._by_id: dict[str, _InFlight] = {}
 
     def __repr__(self) -> str:
         return f"<NacosSession {self.id} unacknowledged={len(self._by_id)}>"
+
+    def close(self) -> None:
+        """Close the connection. The client then reconnects and repeats its requests."""
+        self.keeps_lease = True
+        self._close()
 
     def push(self, topic: Hashable, push: NacosPush, now_s: float) -> None:
         """Send a push, or hold it until the topic's previous one is acknowledged."""

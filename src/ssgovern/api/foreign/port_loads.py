@@ -1,0 +1,116 @@
+"""What nodes tell each other about the load on their ports (ADR 79).
+
+An overloaded node sends its state to all nodes every second, because any of them may be the primary
+of its clients' leases. Otherwise a node asks the others only when it needs their state for a
+decision. None of this is stored. An older node rejects the request, and counts as absent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+
+from ssgovern import limits
+from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.controller.state import NodeRow
+from ssgovern.model import NodeId
+from ssgovern.registry.expiry_hold import ExpiryHold
+from ssgovern.transport.links import PeerLinks
+from ssgovern.wire.codec import decode, encode
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb.peer_pb2 import PortLoad
+
+log = logging.getLogger("ssgovern.node")
+
+_TICK_S = 0.25
+_ANNOUNCE_EVERY_S = 1.0
+_ANSWER_S = 1.0
+
+
+class PortLoads:
+    """This node's load, and the means to ask for that of the others."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        nodes: Callable[[], Mapping[NodeId, NodeRow]],
+        links: PeerLinks | None,
+        hold: ExpiryHold,
+        not_ready: Callable[[], str],
+    ) -> None:
+        """`links` is None on a node that stands alone."""
+        self.hold = hold
+        self.connections: dict[str, Callable[[], int]] = {}
+        """Counts the connections of each open TCP port, by protocol."""
+        self.before_stop: list[Callable[[], Awaitable[None]]] = []
+        """Ports add what they must do at a clean stop, while the node still serves."""
+        self._me = me
+        self._nodes = nodes
+        self._links = links
+        self._not_ready = not_ready
+        self._loop = asyncio.get_running_loop()
+        self._overloaded_s = -math.inf
+        self._unready_s = self._loop.time()
+
+    def on_overload(self) -> None:
+        """Record that clients may be waiting for this node."""
+        self._overloaded_s = self._loop.time()
+        self.hold.on_overload(self._overloaded_s * 1000.0)
+
+    def own(self) -> PortLoad:
+        """Return this node's state."""
+        now_s = self._loop.time()
+        return PortLoad(
+            is_overloaded=(now_s - self._overloaded_s) * 1000.0 < limits.ADMISSION_WAIT_MS_MAX,
+            ready_ms=0 if self._not_ready() else int((now_s - self._unready_s) * 1000.0) + 1,
+            connections={name: count() for name, count in sorted(self.connections.items())},
+        )
+
+    def answer(self, body: bytes) -> bytes:
+        """Receive another node's state, and return this node's."""
+        if decode(PortLoad, body).is_overloaded:
+            self.hold.on_overload(self._loop.time() * 1000.0)
+        return encode(self.own())
+
+    def peers(self, *, same_machine: bool | None = None) -> list[NodeId]:
+        """Return the other nodes, optionally only those on this machine or on other machines."""
+        nodes = self._nodes()
+        machine = nodes[self._me].machine_id if self._me in nodes else self._me
+        return [
+            node
+            for node, row in sorted(nodes.items())
+            if node != self._me and same_machine in (None, row.machine_id == machine)
+        ]
+
+    async def serving(self, protocol: str, nodes: Iterable[NodeId]) -> list[PortLoad]:
+        """Return the state of those of `nodes` that are ready, and have a protocol's TCP port."""
+        loads = await self._exchange(nodes)
+        return [each for each in loads if each.ready_ms and protocol in each.connections]
+
+    async def run(self) -> None:
+        """Announce overload and track this node's readiness, until cancelled."""
+        announce_at_s = 0.0
+        while True:
+            await asyncio.sleep(_TICK_S)
+            own, now_s = self.own(), self._loop.time()
+            if not own.ready_ms:
+                self._unready_s = now_s
+            if own.is_overloaded and now_s >= announce_at_s:
+                announce_at_s = now_s + _ANNOUNCE_EVERY_S
+                await self._exchange(self.peers())
+
+    async def _exchange(self, nodes: Iterable[NodeId]) -> list[PortLoad]:
+        links, body, deadline = self._links, encode(self.own()), self._loop.time() + _ANSWER_S
+        if links is None:
+            return []
+
+        async def ask(node: NodeId) -> PortLoad:
+            response = await links.request(node, MessageType.PORT_LOAD, body, deadline)
+            return decode(PortLoad, response)
+
+        loads, errors = split_errors(await ask_nodes(filter(links.is_open, nodes), ask))
+        for node, error in errors.items():
+            log.debug("node %d did not report the load on its ports: %s", node, error)
+        return list(loads.values())

@@ -1,0 +1,122 @@
+"""Admits new connections at the rate at which the node can serve them (ADR 79).
+
+All ports for other products' clients share one queue, because they share one core. A waiting
+connection is not read, so it costs no TLS handshake, login or request. The rate follows the delay
+that the admitted clients see.
+
+Invariants: some connections are admitted in every tick, however busy the node is; a connection is
+turned away, not served, once its client may have timed out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple, Protocol
+
+from ssgovern import limits
+from ssgovern.transport.overload import OverloadReport, Shortage
+
+_TICK_S = 0.05
+_FIRST_PER_TICK = 32.0
+_PER_TICK_MIN = 2.0
+_GROWTH = 1.25
+
+
+class Arrival(Protocol):
+    """An accepted connection that is not read yet."""
+
+    def admit(self) -> None:
+        """Hand the connection to its port."""
+
+    def turn_away(self) -> None:
+        """Close the connection."""
+
+
+class AdmissionRate:
+    """How many connections may be admitted in each tick. Pure."""
+
+    def __init__(self) -> None:
+        self._per_tick = self._left = _FIRST_PER_TICK
+
+    def take(self) -> bool:
+        """Use one of this tick's admissions; return False if none is left."""
+        if self._left < 1.0:
+            return False
+        self._left -= 1.0
+        return True
+
+    def on_tick(self, *, is_behind: bool) -> None:
+        """Begin a tick. The rate grows only while it is used, so that a burst begins slowly."""
+        if is_behind:
+            self._per_tick = max(self._per_tick / 2, _PER_TICK_MIN)
+        elif self._left < 1.0 or self._per_tick < _FIRST_PER_TICK:
+            self._per_tick *= _GROWTH
+        elif self._left > self._per_tick / 2:
+            self._per_tick = max(self._per_tick / _GROWTH, _FIRST_PER_TICK)
+        self._left = self._per_tick
+
+
+class _Waiting(NamedTuple):
+    arrival: Arrival
+    port: str
+    since_s: float
+
+
+class Admission:
+    """The queue of one node's new connections. `run` must be running while a port is open."""
+
+    def __init__(self, report: OverloadReport) -> None:
+        self.report = report
+        self.queue_delays: list[Callable[[], float]] = []
+        """For each queue of admitted work: how many seconds its oldest item has waited."""
+        self._loop = asyncio.get_running_loop()
+        self._rate = AdmissionRate()
+        self._waiting: deque[_Waiting] = deque()
+
+    def __repr__(self) -> str:
+        return f"<Admission waiting={len(self._waiting)}>"
+
+    def admits_now(self) -> bool:
+        """Admit a new connection if it need not wait. Otherwise, pass it to `enqueue`."""
+        return not self._waiting and self._rate.take()
+
+    def enqueue(self, port: str, arrival: Arrival) -> None:
+        """Let a connection wait for its turn. If the queue is full, it is turned away."""
+        if len(self._waiting) < limits.ADMISSION_WAITING_MAX:
+            self._waiting.append(_Waiting(arrival, port, self._loop.time()))
+        else:
+            self._turn_away(port, arrival)
+
+    async def run(self) -> None:
+        """Admit waiting connections until cancelled; then close the rest."""
+        try:
+            while True:
+                due_s = self._loop.time() + _TICK_S
+                await asyncio.sleep(_TICK_S)
+                self._tick(max([self._loop.time() - due_s, *(of() for of in self.queue_delays)]))
+        finally:
+            while self._waiting:
+                self._waiting.pop().arrival.turn_away()
+
+    def _tick(self, delay_s: float) -> None:
+        waiting, now_s = self._waiting, self._loop.time()
+        self._rate.on_tick(is_behind=delay_s * 1000.0 > limits.ADMISSION_DELAY_MS_MAX)
+        self.report.on_delay(max(delay_s, now_s - waiting[0].since_s) if waiting else delay_s)
+        while waiting and (now_s - waiting[0].since_s) * 1000.0 > limits.ADMISSION_WAIT_MS_MAX:
+            arrival, port, _ = waiting.popleft()
+            self._turn_away(port, arrival)
+        while waiting and self._rate.take():
+            waiting.popleft().arrival.admit()
+
+    def _turn_away(self, port: str, arrival: Arrival) -> None:
+        arrival.turn_away()
+        self.report.on_turned_away(port, Shortage.CPU)
+
+
+class PortGate(NamedTuple):
+    """The admission queue, and the name of the port whose connections wait in it."""
+
+    admission: Admission
+    port: str
