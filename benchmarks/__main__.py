@@ -154,7 +154,7 @@ def _arguments() -> argparse.Namespace:
         "--nacos",
         type=_address,
         metavar="HOST:PORT",
-        help="the peer of nacos-fleet: a disposable Nacos 2 on this machine, without access "
+        help="the peer of nacos-calls: a disposable Nacos 2 on this machine, without access "
         "control, started with `taskset -c 0`. Example: 127.0.0.1:8848",
     )
     arguments = parser.parse_args()

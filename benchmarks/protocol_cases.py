@@ -51,7 +51,7 @@ def http_request(method: str, target: str, body: object = None) -> bytes:
     return f"{head}content-length: {len(content)}\r\n\r\n".encode() + content
 
 
-def to_eureka(number: int, services: int = _SERVICES) -> bytes:
+def to_eureka(number: int, services: int = _SERVICES, **more: object) -> bytes:
     app = f"orders-{number % services}"
     instance = {
         "instanceId": f"i-{number}",
@@ -67,7 +67,7 @@ def to_eureka(number: int, services: int = _SERVICES) -> bytes:
         },
         "metadata": _METADATA,
     }
-    return http_request("POST", f"/eureka/apps/{app.upper()}", {"instance": instance})
+    return http_request("POST", f"/eureka/apps/{app.upper()}", {"instance": instance | more})
 
 
 def to_consul(number: int, service: str = "", **more: object) -> bytes:

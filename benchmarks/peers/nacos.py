@@ -20,14 +20,16 @@ from ssgovern.wire.handmade import varint
 
 JAVA_WAITS_S = 3.0
 """The Java client's timeout for a call, and for the first answer on a new connection."""
-_CHECK_S = 5.0
+_CHECK_S = _SETUP_S = 5.0
+_DEAD_S = _CHECK_S + 4 * JAVA_WAITS_S
+"""The Java client reconnects after four health checks without a response."""
 _HEAD = struct.Struct(">IBI")
 _ACK, _INITIAL_WINDOW, _WINDOW = 1, 4, 2**31 - 1
 _PUSH_STREAM = 3
 _PUSHED = re.compile(rb'([A-Za-z]+)Request.*?"requestId":"(\d+)"', re.DOTALL)
 _SETUP = (
     b'{"headers":{},"clientVersion":"Nacos-Java-Client:v2.5.1","tenant":"","abilityTable":{},'
-    b'"labels":{"source":"sdk","module":"%b","AppName":"bench"},"module":"internal"}'
+    b'"labels":{"source":"sdk","module":"%b","AppName":"%b"},"module":"internal"}'
 )
 
 
@@ -35,8 +37,8 @@ def _field(number: int, value: bytes) -> bytes:
     return b"%c%b%b" % (number << 3 | 2, varint(len(value)), value)
 
 
-def _message(type_: bytes, body: bytes) -> bytes:
-    metadata = _field(3, type_) + _field(8, b"127.0.0.1")
+def _message(type_: bytes, body: bytes, headers: bytes = b"") -> bytes:
+    metadata = _field(3, type_) + _field(8, b"127.0.0.1") + headers
     return framed(_field(2, metadata) + _field(3, _field(2, body)))
 
 
@@ -67,12 +69,13 @@ OnPush = Callable[[bytes, bytes], None]
 class NacosConnection(asyncio.Protocol):
     """One connection. It acknowledges pushes, and checks the server's health when it is idle."""
 
-    def __init__(self, on_push: OnPush) -> None:
+    def __init__(self, on_push: OnPush, token: bytes = b"", namespace: bytes = b"") -> None:
         self._loop = asyncio.get_running_loop()
-        self.connect_s = 0.0
-        """The time from dialling until the server's first answer."""
-        self.slowest_call_s = 0.0
         self.lost = asyncio.Event()
+        self.must_move = asyncio.Event()
+        """Set when the connection is lost, or the server has asked the client to reconnect."""
+        self._headers = _field(7, _field(1, b"accessToken") + _field(2, token)) if token else b""
+        self._namespace = namespace
         self._on_push = on_push
         self._is_set_up = asyncio.Event()
         self._transport: asyncio.Transport | None = None
@@ -87,26 +90,35 @@ class NacosConnection(asyncio.Protocol):
     ) -> "NacosConnection":
         """Connect to a server, given its HTTP address. Raises OSError and LoadError."""
         loop, (host, port) = asyncio.get_running_loop(), address
-        begun_s = loop.time()
         _, self = await loop.create_connection(lambda: cls(on_push), host, port + GRPC_PORT_OFFSET)
+        await self.check()
+        await self.set_up(module)
+        return self
+
+    async def check(self) -> None:
+        """Send the first request. A failure closes the connection."""
         try:
             await self.call(b"ServerCheckRequest", b'"module":"internal"')
-            self.connect_s, self.slowest_call_s = loop.time() - begun_s, 0.0
-            setup = _message(b"ConnectionSetupRequest", _SETUP % module)
-            head = frame(HEADERS, END_HEADERS, _PUSH_STREAM, _PUSHES)
-            self._write(head + frame(DATA, 0, _PUSH_STREAM, setup))
-            await self._is_set_up.wait()
         except BaseException:
             self.close()
             raise
-        loop.call_later(_CHECK_S, self._check_health)
-        return self
+
+    async def set_up(self, module: bytes, app: bytes = b"bench") -> None:
+        """Open the stream of pushes. A failure closes the connection."""
+        setup = _message(b"ConnectionSetupRequest", _SETUP % (module, app))
+        head = frame(HEADERS, END_HEADERS, _PUSH_STREAM, _PUSHES)
+        self._write(head + frame(DATA, 0, _PUSH_STREAM, setup))
+        try:
+            async with asyncio.timeout(_SETUP_S):
+                await self._is_set_up.wait()
+        except BaseException:
+            self.close()
+            raise
+        self._loop.call_later(_CHECK_S, self._check_health)
 
     async def call(self, type_: bytes, members: bytes) -> bytes:
         """Return the response to a request with these JSON members. Raises LoadError."""
-        begun_s = self._loop.time()
         response = await self._send(type_, members)
-        self.slowest_call_s = max(self.slowest_call_s, self._loop.time() - begun_s)
         if b'"resultCode":200' not in response:
             raise LoadError(f"{type_.decode()} failed: {response[:300] or 'no response'!r}")
         return response
@@ -119,7 +131,9 @@ class NacosConnection(asyncio.Protocol):
         stream = next(self._streams)
         answer: asyncio.Future[bytes] = self._loop.create_future()
         self._calls[stream] = answer, bytearray()
-        message = _message(type_, b'{"headers":{},"requestId":"%d",%b}' % (stream, members))
+        message = _message(
+            type_, b'{"headers":{},"requestId":"%d",%b}' % (stream, members), self._headers
+        )
         head = frame(HEADERS, END_HEADERS, stream, _FIRST_CALL if stream == 1 else _LATER_CALL)
         self._write(head + frame(DATA, END_STREAM, stream, message))
         if self._transport is None:
@@ -138,7 +152,9 @@ class NacosConnection(asyncio.Protocol):
 
     def _check_health(self) -> None:
         if self._transport is not None:
-            if self._loop.time() - self._active_s >= _CHECK_S:
+            if (silent_s := self._loop.time() - self._active_s) >= _DEAD_S:
+                self.close()
+            elif silent_s >= _CHECK_S:
                 self._send(b"HealthCheckRequest", b'"module":"internal"')
             self._loop.call_later(_CHECK_S, self._check_health)
 
@@ -150,6 +166,7 @@ class NacosConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self.lost.set()
+        self.must_move.set()
         self._is_set_up.set()
         for stream in list(self._calls):
             self._end(stream)
@@ -183,45 +200,49 @@ class NacosConnection(asyncio.Protocol):
                 done = b'{"resultCode":200,"errorCode":0,"success":true,"requestId":"%b"}'
                 answer = _message(found[1] + b"Response", done % found[2])
                 self._write(frame(DATA, 0, _PUSH_STREAM, answer))
+                if found[1] == b"ConnectReset":
+                    self.must_move.set()
                 self._on_push(found[1], message)
 
     # --- requests --------------------------------------------------------------------------
 
-    async def register(self, service: bytes, ip: bytes, kind: bytes = b"register") -> None:
-        await self.call(
+    async def register(self, service: bytes, ip: bytes, kind: bytes = b"register") -> bytes:
+        return await self.call(
             b"InstanceRequest",
             b'%b,"type":"%bInstance","instance":{"ip":"%b","port":8080,"weight":1.0,'
             b'"healthy":true,"enabled":true,"ephemeral":true,"clusterName":"DEFAULT",'
             b'"metadata":{"preserved.register.source":"SPRING_CLOUD"}}'
-            % (_service(service), kind, ip),
+            % (self._service(service), kind, ip),
         )
 
     async def subscribe(self, service: bytes) -> bytes:
-        members = _service(service) + b',"subscribe":true,"clusters":""'
+        members = self._service(service) + b',"subscribe":true,"clusters":""'
         return await self.call(b"SubscribeServiceRequest", members)
 
-    async def publish(self, item: bytes, content: bytes) -> None:
-        members = b'"module":"config",%b,"content":"%b","additionMap":{"type":"text"}'
-        await self.call(b"ConfigPublishRequest", members % (_item(item), content))
+    async def publish(self, item: bytes, content: bytes, type_: bytes = b"text") -> None:
+        members = b'"module":"config",%b,"content":"%b","additionMap":{"type":"%b"}'
+        await self.call(b"ConfigPublishRequest", members % (self._item(item), content, type_))
 
     async def read(self, item: bytes) -> bytes:
-        return await self.call(b"ConfigQueryRequest", b'"module":"config",' + _item(item))
+        return await self.call(b"ConfigQueryRequest", b'"module":"config",' + self._item(item))
 
     async def listen(self, md5s: dict[bytes, bytes]) -> bytes:
-        listed = b",".join(b'{%b,"md5":"%b"}' % (_item(item), md5) for item, md5 in md5s.items())
+        listed = b",".join(
+            b'{%b,"md5":"%b"}' % (self._item(item), md5) for item, md5 in md5s.items()
+        )
         members = b'"module":"config","listen":true,"configListenContexts":[%b]' % listed
         return await self.call(b"ConfigBatchListenRequest", members)
+
+    def _service(self, name: bytes) -> bytes:
+        members = (
+            b'"module":"naming","namespace":"%b","groupName":"DEFAULT_GROUP","serviceName":"%b"'
+        )
+        return members % (self._namespace or b"public", name)
+
+    def _item(self, name: bytes) -> bytes:
+        return b'"group":"DEFAULT_GROUP","tenant":"%b","dataId":"%b"' % (self._namespace, name)
 
 
 def text_in(message: bytes, name: bytes) -> bytes:
     """Return the first JSON string of this name in a message."""
     return message.partition(b'"%b":"' % name)[2].partition(b'"')[0]
-
-
-def _service(name: bytes) -> bytes:
-    fixed = b'"module":"naming","namespace":"public","groupName":"DEFAULT_GROUP"'
-    return b'%b,"serviceName":"%b"' % (fixed, name)
-
-
-def _item(name: bytes) -> bytes:
-    return b'"group":"DEFAULT_GROUP","tenant":"","dataId":"%b"' % name

@@ -1,0 +1,102 @@
+"""Start the reference company, and let events happen to it.
+
+The servers run on the first core and the clients on the last. The exit code is 1 if a running
+instance was lost. For example:
+
+    python -m benchmarks.company idle restart half-core
+    python -m benchmarks.company --nodes 3 kill rolling balance
+"""
+
+import argparse
+import asyncio
+import logging
+import os
+import resource
+import sys
+import tempfile
+from collections.abc import Coroutine
+from pathlib import Path
+
+import uvloop
+
+from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun, EventResult
+from benchmarks.company.fleet import Fleet
+from benchmarks.company.plan import Company
+from benchmarks.company.servers import nacos_server, our_nodes
+from benchmarks.contender import Place, on_cores
+from benchmarks.cpu import no_full_collections
+
+_FILES_PER_CLIENT = 4
+"""A Nacos client has two connections, and a port uses at most half of a node's descriptors."""
+_FILES_SPARED = 400
+
+
+def _arguments() -> argparse.Namespace:
+    events = "".join(f"\n  {name:10} {play.__doc__}" for name, play in EVENTS.items())
+    parser = argparse.ArgumentParser(
+        prog="python -m benchmarks.company",
+        description=__doc__,
+        epilog=f"events:{events}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    add = parser.add_argument
+    add("events", nargs="+", choices=EVENTS, metavar="EVENT", help="see below; they may repeat")
+    add("--size", type=float, default=1.0, help="1 is 1,000 services and 5,000 clients")
+    add("--nodes", type=int, choices=(1, 3), default=1, help="three nodes also have TLS")
+    add("--port", choices=CLIENTS, default="nacos", help="the protocol of the clients")
+    add("--arrivals", type=float, default=125.0, help="clients that start in a second")
+    add("--watch", type=float, default=65.0, help="seconds to watch for losses after a fault")
+    add("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
+    add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its data and logs")
+    asked = parser.parse_args()
+    if asked.size < 0.01:
+        parser.error("the smallest --size is 0.01")
+    if asked.nodes == 1 and "kill" in asked.events:
+        parser.error("the event kill needs --nodes 3")
+    if asked.port != "nacos" and (asked.nacos_jar or {"change", "balance"} & {*asked.events}):
+        parser.error("--nacos-jar and the events change and balance need --port nacos")
+    if asked.nacos_jar and asked.nodes > 1:
+        parser.error("--nacos-jar runs one standalone server")
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    fitting = (most - _FILES_SPARED) / _FILES_PER_CLIENT / 5_000
+    if asked.port == "nacos" and asked.size > fitting:
+        parser.error(f"raise `ulimit -Hn` from {most}, or use at most --size {fitting:g}")
+    return asked
+
+
+async def _play(asked: argparse.Namespace, place: Place) -> list[EventResult]:
+    if asked.nacos_jar:
+        servers = nacos_server(place, asked.nacos_jar)
+    else:
+        servers = our_nodes(place, asked.nodes, ["--telemetry-start=never"])
+    started: list[asyncio.Task[None]] = []
+    async with servers as installation, asyncio.TaskGroup() as tasks:
+
+        def start(work: Coroutine[None, None, None]) -> None:
+            started.append(tasks.create_task(work))
+
+        run = CompanyRun(Company(asked.size), Fleet(installation), place, start, asked.watch)
+        await run.set_up()
+        await run.arrive(asked.port, asked.arrivals)
+        for event in asked.events:
+            await EVENTS[event](run)
+        for task in started:
+            task.cancel()
+    return run.results
+
+
+def main() -> int:
+    asked, cores = _arguments(), sorted(os.sched_getaffinity(0))
+    asked.dir.mkdir(parents=True, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix="company-", dir=asked.dir)).resolve()
+    print(f"data and logs are in {directory}", flush=True)
+    # The watchers would report every restart.
+    logging.getLogger("ssgovern.client").setLevel(logging.ERROR)
+    with on_cores(cores[-1:]), no_full_collections():
+        results = uvloop.run(_play(asked, Place(directory, cores[:1], cores[-1:])))
+    return int(any(each.losses for each in results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

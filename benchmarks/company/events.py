@@ -1,0 +1,248 @@
+"""What happens to the company in a run, and what each event costs.
+
+No program ever ends, so every instance that is removed or marked unhealthy is a loss.
+"""
+
+import asyncio
+import random
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+from benchmarks.company import grpc_clients, http_clients, zookeeper_clients
+from benchmarks.company.fleet import Fleet
+from benchmarks.company.plan import COMMON_ITEM, INSTANCES_PER_SERVICE, NAMESPACES, Company
+from benchmarks.company.servers import ServerProcess
+from benchmarks.contender import Place, dying_with_us, on_cores
+from benchmarks.load import LoadError
+
+CLIENTS = {
+    "nacos": grpc_clients.nacos_grpc,
+    "nacos-http": http_clients.nacos_http,
+    "eureka": http_clients.eureka,
+    "consul": http_clients.consul,
+    "zookeeper": zookeeper_clients.zookeeper,
+}
+_SERVED_S_MAX = 600.0
+_POLL_S = 0.1
+_IDLE_S = 10.0
+_BALANCE_S = 300.0
+_BUSY_LOAD = 0.9
+
+
+class EventResult(NamedTuple):
+    event: str
+    seconds: float
+    server_cpu_s: float
+    load_share: float
+    """The share of the time in which the load was running or waiting for its core."""
+    failures: Counter[str]
+    losses: Counter[str]
+    note: str
+
+    def __str__(self) -> str:
+        parts = [f"{self.seconds:.1f} s", f"servers {self.server_cpu_s:.1f} CPU s"]
+        parts.append(f"load {self.load_share:.0%} busy")
+        if self.load_share > _BUSY_LOAD:
+            parts.append("THE LOAD WAS THE BOTTLENECK")
+        parts += [f"{count:,} {what}" for what, count in sorted(self.failures.items())]
+        parts += [f"LOST: {n:,} {what}" for what, n in sorted(self.losses.items())] or ["no loss"]
+        return f"{self.event}: {'; '.join(filter(None, [*parts, self.note]))}"
+
+
+def _load_busy_s() -> float:
+    with open("/proc/thread-self/schedstat") as times:
+        return sum(map(int, times.read().split()[:2])) / 1e9
+
+
+class CompanyRun:
+    """Plays events, and prints the result of each."""
+
+    def __init__(
+        self,
+        company: Company,
+        fleet: Fleet,
+        place: Place,
+        start: Callable[[Coroutine[None, None, None]], None],
+        watch_s: float,
+    ) -> None:
+        """`start` runs a task until the run ends. Losses count until `watch_s` after a fault."""
+        self.results: list[EventResult] = []
+        self._company = company
+        self._programs = company.programs
+        self._fleet = fleet
+        self._installation = fleet.installation
+        self._place = place
+        self._start = start
+        self._watch_s = watch_s
+
+    @asynccontextmanager
+    async def _measured(self, event: str, watch_s: float = 0.0) -> AsyncIterator[list[str]]:
+        """Time the block. Losses since the previous event count too."""
+        fleet, notes = self._fleet, list[str]()
+        fleet.failures.clear()
+        begun_s, cpu_s, load_s = time.monotonic(), self._installation.cpu_s(), _load_busy_s()
+        yield notes
+        seconds, cpu_s = time.monotonic() - begun_s, self._installation.cpu_s() - cpu_s
+        load_share = (_load_busy_s() - load_s) / seconds
+        await asyncio.sleep(watch_s)
+        counts = fleet.failures.copy(), fleet.losses.copy()
+        fleet.losses.clear()
+        self.results.append(
+            EventResult(event, seconds, cpu_s, load_share, *counts, "; ".join(notes))
+        )
+        print(self.results[-1], flush=True)
+
+    async def _until(self, missing: Callable[[], int]) -> None:
+        fleet, begun_s, shown_s = self._fleet, time.monotonic(), 0.0
+        while True:
+            await asyncio.sleep(_POLL_S)
+            if (count := missing()) <= 0:
+                return
+            if (waited_s := time.monotonic() - begun_s) > shown_s + 15:
+                shown_s = waited_s
+                state = f"{count:,} are not served after {waited_s:.0f} s"
+                print(f"  {state}: {dict(fleet.failures + fleet.losses)}", flush=True)
+                if waited_s > _SERVED_S_MAX:
+                    raise LoadError(f"{state}; the last failure was {fleet.last_failure}")
+
+    async def _until_served(self) -> None:
+        self._fleet.unserved.update(self._fleet.pollers)
+        await self._until(self._fleet.unserved.__len__)
+
+    async def _watch(self, namespace: str) -> None:
+        """Count losses as a native subscriber sees them, also while clients are disconnected."""
+        async with (
+            self._installation.connect(namespace) as registry,
+            registry.subscribe_prefix("") as services,
+        ):
+            async for change in services:
+                unhealthy = [each for each in change.changed if not each.healthy]
+                if lost := len(change.removed) + len(unhealthy):
+                    self._fleet.losses["instances removed or unhealthy"] += lost
+
+    async def set_up(self) -> None:
+        """Add the users, items, rules, routes and alarms."""
+        installation, firsts = self._installation, self._programs[::INSTANCES_PER_SERVICE]
+        async with self._measured("set-up"):
+            if installation.is_ours:
+                await installation.add_users(self._company)
+                await installation.apply_rules(self._company)
+                for namespace in NAMESPACES:
+                    self._start(self._watch(namespace))
+            async with asyncio.TaskGroup() as tasks:
+                for namespace in NAMESPACES:
+                    own = [each for each in firsts if each.service.namespace == namespace]
+                    items = [COMMON_ITEM, *(item for each in own for item in each.service.items)]
+                    for part in range(4):
+                        tasks.create_task(
+                            grpc_clients.publish(self._fleet, own[0], items[part::4], 0)
+                        )
+
+    async def arrive(self, port: str, per_s: float) -> None:
+        """Start all programs, in a random order."""
+        fleet, programs = self._fleet, random.Random(1).sample(self._programs, len(self._programs))
+        if port.startswith("nacos") and self._installation.is_ours:
+            async with self._measured("all log in at once"):
+                for program in programs:
+                    self._start(http_clients.log_in(fleet, program))
+                await self._until(lambda: len(programs) - len(fleet.tickets))
+        async with self._measured(f"{len(programs):,} clients arrive, {per_s:,.0f} a second"):
+            begun_s = time.monotonic()
+            for number, program in enumerate(programs):
+                if (early_s := begun_s + number / per_s - time.monotonic()) > 0:
+                    await asyncio.sleep(early_s)
+                self._start(CLIENTS[port](fleet, program))
+            await self._until(fleet.unserved.__len__)
+
+    async def idle(self) -> None:
+        """Nothing changes for 10 s."""
+        await asyncio.sleep(_IDLE_S)
+        async with self._measured("idle") as notes:
+            await asyncio.sleep(_IDLE_S)
+            processes = (
+                each for server in self._installation.servers for each in server.processes()
+            )
+            notes.append(f"{sum(each.memory_info().rss for each in processes) >> 20} MB")
+
+    async def change(self) -> None:
+        """An item changes that 70 % of the Nacos gRPC clients follow."""
+        readers = [each for each in self._programs if each.service.namespace == NAMESPACES[0]]
+        wanted = self._fleet.items_read + len(readers)
+        async with self._measured(f"{len(readers):,} clients read a changed item"):
+            await grpc_clients.publish(self._fleet, readers[0], [COMMON_ITEM], len(self.results))
+            await self._until(lambda: wanted - self._fleet.items_read)
+
+    async def restart(self, event: str = "restart") -> None:
+        """All servers restart; timed from when their ports are open again."""
+        begun_s = time.monotonic()
+        await asyncio.gather(*map(_restart, self._installation.servers))
+        down_s = time.monotonic() - begun_s
+        async with self._measured(event, self._watch_s) as notes:
+            await self._until_served()
+            notes.append(f"stopping and starting took {down_s:.1f} s more")
+
+    async def half_core(self) -> None:
+        """The same, while a busy loop competes for the servers' core."""
+        with on_cores(self._place.server_cores):
+            rival = subprocess.Popen([*dying_with_us(), sys.executable, "-c", "while True: pass"])
+        try:
+            await self.restart("restart with half a core")
+        finally:
+            rival.kill()
+            rival.wait()
+
+    async def kill(self) -> None:
+        """The node with the most clients is killed, and returns after the watch."""
+        servers = self._installation.servers
+        victim = servers[max(range(len(servers)), key=self._fleet.connections.__getitem__)]
+        async with self._measured("one node is killed", self._watch_s):
+            await victim.end(signal.SIGKILL)
+            await self._until_served()
+        victim.start()
+        await self._installation.until_whole()
+
+    async def rolling(self) -> None:
+        """The nodes restart in turn, each as soon as all copies are in sync."""
+        async with self._measured("rolling restart", self._watch_s) as notes:
+            stops_s = []
+            for server in self._installation.servers:
+                stops_s.append(await _restart(server))
+                await self._installation.until_whole()
+            await self._until_served()
+            notes.append(f"the longest stop took {max(stops_s):.1f} s")
+
+    async def balance(self) -> None:
+        """The Nacos gRPC clients get until five minutes after the last start to spread out."""
+        servers, connections = self._installation.servers, self._fleet.connections
+        end_s = max(each.started_s for each in servers) + _BALANCE_S
+        async with self._measured("five minutes after the last start") as notes:
+            await asyncio.sleep(end_s - time.monotonic())
+            counts = [connections[each] for each in range(len(servers))]
+            times = max(counts) * len(counts) / sum(counts)
+            notes.append(f"connections {counts}, so the busiest has {times:.2f} times its share")
+
+
+async def _restart(server: ServerProcess) -> float:
+    """Restart a server; return the seconds that it needed to stop."""
+    begun_s = time.monotonic()
+    await server.end(signal.SIGTERM)
+    server.start()
+    await server.until_open()
+    return server.started_s - begun_s
+
+
+EVENTS: dict[str, Callable[[CompanyRun], Coroutine[None, None, None]]] = {
+    "idle": CompanyRun.idle,
+    "change": CompanyRun.change,
+    "restart": CompanyRun.restart,
+    "half-core": CompanyRun.half_core,
+    "kill": CompanyRun.kill,
+    "rolling": CompanyRun.rolling,
+    "balance": CompanyRun.balance,
+}

@@ -1,0 +1,70 @@
+"""What all modelled clients share: how they connect, and what they report."""
+
+import asyncio
+import socket
+from collections import Counter
+from collections.abc import Callable, Hashable
+from typing import TypeVar
+
+from benchmarks.company.plan import CompanyProgram
+from benchmarks.company.servers import Installation
+from benchmarks.contender import HOST
+from benchmarks.load import LoadError
+from ssgovern.transport.tls_context import dialling_context
+
+P = TypeVar("P", bound=asyncio.Protocol)
+
+FAILURES = (OSError, LoadError, TimeoutError, EOFError)
+"""The errors after which a client retries."""
+
+
+class Fleet:
+    """The clients of one run."""
+
+    def __init__(self, installation: Installation) -> None:
+        self.installation = installation
+        self.unserved: set[Hashable] = set()
+        """The clients that are not connected, or lack something that they asked for."""
+        self.pollers: list[Hashable] = []
+        """The HTTP clients, which notice a restart only at their next request."""
+        self.losses: Counter[str] = Counter()
+        """How often a running instance was lost, by the way in which that was seen."""
+        self.failures: Counter[str] = Counter()
+        self.last_failure = ""
+        self.connections: Counter[int] = Counter()
+        """The number of Nacos gRPC connections, by the index of the server."""
+        self.tickets: dict[int, str] = {}
+        """What each program's Nacos login returned."""
+        self.items_read = 0
+        self._tls = None
+        if installation.ca is not None:
+            self._tls = dialling_context(str(installation.ca), None)
+            self._tls.set_alpn_protocols(["h2", "http/1.1"])
+
+    def count_failure(self, what: str, error: Exception) -> None:
+        """Count one of the failed `connections` or `requests`."""
+        self.failures[f"{what} {'timed out' if isinstance(error, TimeoutError) else 'failed'}"] += 1
+        self.last_failure = repr(error)
+
+    def port(self, name: str, turn: int) -> int:
+        """Return a port of the server whose turn it is in a client's list."""
+        servers = self.installation.servers
+        return servers[turn % len(servers)].ports[name]
+
+    async def dial(self, program: CompanyProgram, port: int, make: Callable[[], P]) -> P:
+        """Connect from a program's own address. Raises OSError."""
+        loop, sock = asyncio.get_running_loop(), socket.socket()
+        try:
+            sock.settimeout(0.0)
+            sock.bind((program.host, 0))
+            sock.connect_ex((HOST, port))
+            # On loopback a refusal is immediate. Thousands of clients retry while a node is down.
+            if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise ConnectionRefusedError
+            name = HOST if self._tls else None
+            return (
+                await loop.create_connection(make, sock=sock, ssl=self._tls, server_hostname=name)
+            )[1]
+        except BaseException:
+            sock.close()
+            raise
