@@ -10,14 +10,19 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 
+import psutil
 import pytest
 from support.clusters import is_whole, until_status
+from support.nacos_clients import nacos_port
 from support.processes import NodeProcess, free_port
 from support.waiting import until
 
 import ssgovern
+from benchmarks.peers.nacos import NacosConnection
+from benchmarks.zookeeper_cases import ZooKeeperSession, provider_of
 
 SERVICES = [f"service-{number}" for number in range(24)]
 
@@ -109,3 +114,54 @@ def test_a_port_in_use_ends_the_start(machine: NodeProcess) -> None:
         assert machine.ended() == 2
     assert re.search(rf"node 10001 \(process 1\): .*{machine.port + 2}", machine.said())
     assert not is_listening(machine, 0)
+
+
+def test_all_processes_share_the_ports_whose_clients_stay(
+    machine: NodeProcess, tmp_path: Path
+) -> None:
+    """Both processes serve Nacos's gRPC and ZooKeeper, one has HTTP, and no other server starts."""
+    nacos, zookeeper = nacos_port(), free_port()
+    ports = f"--nacos-port={nacos}", f"--zookeeper-port={zookeeper}"
+    machine.arguments = ("--processes", "2", *ports)
+
+    def processes_at(port: int, status: str) -> list[int]:
+        return [
+            number
+            for number in (0, 1)
+            if any(
+                (each.laddr.port, each.status) == (port, status)
+                for pid in pids_of(machine, number)
+                for each in psutil.Process(pid).net_connections("tcp")
+            )
+        ]
+
+    async def run() -> None:
+        shared = nacos + 1000, zookeeper
+        async with (
+            ssgovern.connect(machine.address, timeout=60) as registry,
+            AsyncExitStack() as stack,
+        ):
+            await until_status(registry, is_whole(2))
+            await until(lambda: all(processes_at(each, "LISTEN") == [0, 1] for each in shared), 60)
+            for number in range(30):
+                connection = await NacosConnection.open(("127.0.0.1", nacos), b"naming")
+                stack.callback(connection.close)
+                await connection.register(b"orders", b"127.0.1.%d" % number)
+                session = await ZooKeeperSession.open(zookeeper, number)
+                stack.callback(session.abort)
+                await session.ask(provider_of(0, number))
+            assert len(await registry.get("orders")) == 30
+            assert [processes_at(each, "ESTABLISHED") for each in shared] == [[0, 1], [0, 1]]
+            assert processes_at(nacos, "LISTEN") == [0]
+
+    machine.start()
+    asyncio.run(run())
+    for count in "12":
+        second = NodeProcess(tmp_path / f"second-{count}", port=free_port(4))
+        second.arguments = ("--processes", count, ports[1])
+        second.start()
+        try:
+            assert second.ended() == 2
+        finally:
+            second.kill()
+        assert f"cannot listen on 127.0.0.1:{zookeeper}" in second.said()
