@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 from support.health_reports import DAY_MS, NOW_MS, sound
@@ -56,7 +56,7 @@ def test_the_remedy_for_a_failed_backup_fits_its_cause(error: Exception, remedy:
     """Regression: during a partition, the advice was to check `backup.dir`."""
     reports, context = sound(), Mock()
     context.settings.interval_s = 0
-    context.cluster.registry = AsyncMock(side_effect=[error, asyncio.CancelledError])
+    context.cluster.separate = Mock(side_effect=[error, asyncio.CancelledError])
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(BackupSchedule(context, reports[0].facts.backup).run())
     (finding,) = check_backups(facts_of(reports))
