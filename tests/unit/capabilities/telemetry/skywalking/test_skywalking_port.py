@@ -110,6 +110,8 @@ async def serving(stores: Stores, cluster: Any) -> AsyncIterator[Send]:
                 yield send
         finally:
             await port.stop()
+            # Cancelling the intake would drop the losses that it has just queued for the thread.
+            thread.submit(lambda: None).result()
             for each in tasks:
                 await cancelled(each)
     stores.writer.lose(intake._losses)
