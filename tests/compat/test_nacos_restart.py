@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 from programs import HAS_JAVA, START_S_MAX, Program, Terminals, is_listening, ports_in, until_all
-from support.clusters import Cluster, is_whole, until_status
+from support.clusters import Cluster, has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
 
 import ssgovern
@@ -140,12 +140,14 @@ def test_no_living_instance_leaves_a_list_while_nodes_restart(
                 sizes[service] = len(subscription.instances)
 
     async def restart(registry: ssgovern.Registry, number: int, how: signal.Signals) -> None:
+        before = await registry.cluster_status()
         begun_s, node = time.monotonic(), cluster.nodes[number]
         await asyncio.to_thread(node.kill, how)
         node.start()
         await _until(lambda: fleet.served == 2 * CLIENTS)
         took_s = time.monotonic() - begun_s
         measured.append(f"{CLIENTS} Nacos clients are served again {took_s:.1f} s after {how.name}")
+        await until_status(registry, has_rejoined(number, before), START_S_MAX)
         await until_whole(registry)
 
     async def main() -> None:

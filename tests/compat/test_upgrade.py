@@ -19,7 +19,7 @@ import pytest
 from pages import ROOT
 from support.archives import extract
 from support.callees import HttpCallee
-from support.clusters import Cluster, Load, is_whole, until_status
+from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
 from support.processes import free_port
 from support.proxies import Traffic
@@ -149,14 +149,15 @@ def system(tmp_path: Path) -> Iterator[System]:
 async def _upgrade_nodes(system: System, traffic: Traffic) -> None:
     load, registered = Load(), []
     async with system.cluster.connect(namespace="default") as registry, load.on(registry):
-        controller = (await until_status(registry, is_whole(3))).controller_id
+        status = await until_status(registry, is_whole(3))
+        controller = status.controller_id
         for number in sorted(system.cluster.nodes, key=lambda each: each == controller):
             node = system.cluster.nodes[number]
             system.install(f"node-{number}")
             assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0, node.said()
             await load.more(50)
             node.start()
-            await until_status(registry, is_whole(3), 120)
+            status = await until_status(registry, has_rejoined(number, status), 120)
             saga = await registry.saga(f"after-{number}", [("stock", {})], timeout=100)
             assert saga.state == "committed"
             # Each port writes to primaries of both versions.

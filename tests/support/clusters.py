@@ -133,7 +133,7 @@ def has_rejoined(node_id: int, before: ClusterStatus) -> Callable[[ClusterStatus
         return next(node.session for node in status.nodes if node.node_id == node_id)
 
     whole = is_whole(len(before.nodes))
-    return lambda status: session_in(status) > session_in(before) and whole(status)
+    return lambda status: whole(status) and session_in(status) > session_in(before)
 
 
 class Load:

@@ -10,7 +10,7 @@ from typing import Any
 
 import httpx
 import pytest
-from support.clusters import Cluster, Load, is_whole, until_status
+from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.forked import run_forked
 from support.processes import free_port
 
@@ -119,7 +119,7 @@ def test_the_secret_is_changed_under_load(tmp_path: Path) -> None:
             late.kill()
             cluster.files[3].write_text(NEW)
             late.start()
-            await until_status(registry, is_whole(3))
+            await until_status(registry, has_rejoined(3, status))
 
     try:
         asyncio.run(program())

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from support.clusters import Cluster, Load, is_whole, until_status
+from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 
 import ssgovern
 from ssgovern.client.values import ClusterStatus
@@ -28,7 +28,7 @@ def test_a_killed_node_costs_seconds_and_nothing_else(three: Cluster) -> None:
     async def program() -> None:
         load = Load()
         async with three.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             async with load.on(registry):
                 for number in range(ROUNDS):
                     victim = three.nodes[3 - number % 3]
@@ -36,7 +36,7 @@ def test_a_killed_node_costs_seconds_and_nothing_else(three: Cluster) -> None:
                     victim.kill(signal.SIGKILL)
                     await load.more(200)
                     victim.start()
-                    await until_status(registry, is_whole(3))
+                    status = await until_status(registry, has_rejoined(3 - number % 3, status))
         print(f"{load.acknowledged} writes, longest gap {load.longest_gap_s:.2f} s")
 
     asyncio.run(program())
@@ -49,13 +49,13 @@ def test_a_rolling_restart_causes_no_errors(three: Cluster) -> None:
     async def program() -> None:
         load = Load()
         async with three.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             async with load.on(registry):
-                for node in three.nodes.values():
+                for node_id, node in three.nodes.items():
                     assert node.kill(signal.SIGTERM) == 0
                     await load.more(100)
                     node.start()
-                    await until_status(registry, is_whole(3))
+                    status = await until_status(registry, has_rejoined(node_id, status))
         print(f"{load.acknowledged} writes, longest gap {load.longest_gap_s:.2f} s")
 
     asyncio.run(program())
@@ -68,7 +68,7 @@ def test_a_paused_primary_wakes_up_as_a_replica(three: Cluster) -> None:
     async def program() -> None:
         load = Load()
         async with three.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             async with load.on(registry):
                 three.nodes[1].send(signal.SIGSTOP)
                 await load.more(400)
@@ -78,7 +78,7 @@ def test_a_paused_primary_wakes_up_as_a_replica(three: Cluster) -> None:
                         elsewhere, lambda status: sum(n.live for n in status.nodes) == 2
                     )
                 three.nodes[1].send(signal.SIGCONT)
-                await until_status(registry, is_whole(3))
+                await until_status(registry, has_rejoined(1, status))
 
     asyncio.run(program())
 
@@ -173,12 +173,12 @@ def test_two_nodes_survive_the_one_that_does_not_vote(tmp_path: Path) -> None:
     async def program() -> None:
         load = Load()
         async with cluster.connect() as registry:
-            await until_status(registry, is_whole(2))
+            status = await until_status(registry, is_whole(2))
             async with load.on(registry):
                 cluster.nodes[2].kill(signal.SIGKILL)
                 await load.more(200)
                 cluster.nodes[2].start()
-                await until_status(registry, is_whole(2))
+                await until_status(registry, has_rejoined(2, status))
 
     try:
         asyncio.run(program())

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from support.clusters import Cluster, Load, is_whole, until_status
+from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.disks import LoopDisk, SmallDisk
 from support.processes import NodeProcess
 
@@ -128,7 +128,7 @@ def test_a_node_recovers_from_a_long_pause(three: Cluster, role: str) -> None:
                     status = await until_status(elsewhere, lambda status: len(live(status)) == 2)
                 await load.more(200)
                 three.nodes[victim].send(signal.SIGCONT)
-                after = await until_status(registry, is_whole(3))
+                after = await until_status(registry, has_rejoined(victim, before))
             assert after.term == status.term, "who wakes up asks for no election"
         print(f"{load.acknowledged} writes, longest gap {load.longest_gap_s:.2f} s")
 
@@ -164,7 +164,7 @@ def test_acknowledged_writes_survive_a_power_cut(
     async def program() -> None:
         load = Load()
         async with cluster.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             async with load.on(registry):
                 for _ in range(POWER_CUTS):
                     await load.more(300)
@@ -178,7 +178,9 @@ def test_acknowledged_writes_survive_a_power_cut(
                     for number in nodes:
                         powered[number].power_on()
                         cluster.nodes[number].start()
-                    await until_status(registry, is_whole(3))
+                    for number in nodes:
+                        await until_status(registry, has_rejoined(number, status))
+                    status = await until_status(registry, is_whole(3))
                     load.counts = True
                     await load.more(100)
         print(
@@ -211,7 +213,7 @@ def test_a_majority_is_lost(three: Cluster) -> None:
 
     async def program() -> None:
         async with three.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             for number in range(40):
                 await registry.register(f"kept-{number % 8}", host="h", port=1 + number)
             async with registry.subscribe("kept-0") as kept:
@@ -236,7 +238,7 @@ def test_a_majority_is_lost(three: Cluster) -> None:
                     three.nodes[2].start()
                     await alone.register("kept-0", host="h", port=99, timeout=60.0)
                 three.nodes[1].start()
-                await until_status(registry, is_whole(3))
+                await until_status(registry, has_rejoined(1, status))
                 assert len(await registry.get("kept-1")) == 5
 
     asyncio.run(program())

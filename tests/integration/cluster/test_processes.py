@@ -15,7 +15,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from support.clusters import is_whole, until_status
+from support.clusters import has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
 from support.processes import NodeProcess, free_port
 from support.waiting import until
@@ -72,7 +72,8 @@ def test_a_machine_grows_survives_kills_and_shrinks_without_losing_a_write(
                 os.kill(pids_of(machine, number)[0], signal.SIGKILL)
             await check_all_there(registry)
             await until(lambda: len(pids_of(machine, 0)) == len(pids_of(machine, 1)) == 2)
-            await until_status(registry, is_whole(3))
+            for node_id in (1, 10_001):
+                await until_status(registry, has_rejoined(node_id, status))
             await registry.cluster_leave(20_001)
             await until((machine.data_dir / "process-2.left").exists, 120)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from support.archives import extract
-from support.clusters import Cluster, Load, is_whole, until_status
+from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.forked import run_forked
 from support.waiting import until
 
@@ -40,9 +40,9 @@ def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
     async def program() -> None:
         load = Load()
         async with cluster.connect() as registry:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             async with load.on(registry):
-                for node in cluster.nodes.values():
+                for node_id, node in cluster.nodes.items():
                     with pytest.raises(UnsupportedTypeError):
                         await registry.configuration.publish("orders.json", "0")
                     with pytest.raises(UnsupportedTypeError, match="supports checks"):
@@ -52,7 +52,7 @@ def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
                     await load.more(100)
                     node.launcher = ()
                     node.start()
-                    await until_status(registry, is_whole(3))
+                    status = await until_status(registry, has_rejoined(node_id, status))
                 await publish(registry)
                 checked = await registry.register("checked", port=1, checks=CHECKS)
                 assert (await checked.report_check()).healthy
@@ -86,14 +86,15 @@ def test_a_cluster_upgrades_from_the_release_with_telemetry(tmp_path: Path) -> N
             await asyncio.sleep(0.1)
 
     async def upgrade(registry: ssgovern.Registry, load: Load) -> None:
-        for node in cluster.nodes.values():
+        status = await until_status(registry, is_whole(3))
+        for node_id, node in cluster.nodes.items():
             with pytest.raises(UnsupportedTypeError):
                 await registry.saga("early", [("stock", {})], wait=0)
             assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0
             await load.more(100)
             node.launcher = ()
             node.start()
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, has_rejoined(node_id, status))
 
     async def program() -> None:
         load = Load()

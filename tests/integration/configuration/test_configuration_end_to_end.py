@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from integration.storage.test_backup import commanded
-from support.clusters import Cluster, is_whole, until_status
+from support.clusters import Cluster, has_rejoined, is_whole, until_status
 from support.processes import NodeProcess
 
 import ssgovern
@@ -38,15 +38,15 @@ def test_killed_nodes_lose_no_version_and_no_follower(three: Cluster) -> None:
 
     async def program() -> None:
         async with three.connect() as registry, three.connect() as other:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             publishing = Publishing(registry)
             await publishing.more(5)
             followed = await other.config(NAME, int)
-            for node in three.nodes.values():
+            for node_id, node in three.nodes.items():
                 node.kill(signal.SIGKILL)
                 await publishing.more(20)
                 node.start()
-                await until_status(registry, is_whole(3))
+                status = await until_status(registry, has_rejoined(node_id, status))
             async with asyncio.timeout(10.0):
                 while followed.value != len(publishing.published):
                     await followed.changed()
@@ -65,20 +65,20 @@ def test_killed_nodes_tear_no_release(three: Cluster) -> None:
 
     async def program() -> None:
         async with three.connect() as registry, three.connect() as other:
-            await until_status(registry, is_whole(3))
+            status = await until_status(registry, is_whole(3))
             release = registry.configuration.release
             await release("0", dict.fromkeys(names, "0"))
             followed = await other.config_prefix("shop/", int)
             seen: list[set[int]] = [{*followed.values.values()}]
             followed.on_change(lambda _change: seen.append({*followed.values.values()}))
             number = 0
-            for node in three.nodes.values():
+            for node_id, node in three.nodes.items():
                 node.kill(signal.SIGKILL)
                 for _ in range(5):
                     number += 1
                     await release(str(number), dict.fromkeys(names, str(number)))
                 node.start()
-                await until_status(registry, is_whole(3))
+                status = await until_status(registry, has_rejoined(node_id, status))
             async with asyncio.timeout(10.0):
                 while followed.values != dict.fromkeys(names, number):
                     await followed.changed()

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from support.archives import extract
-from support.clusters import Cluster, is_whole, until_status
+from support.clusters import Cluster, has_rejoined, is_whole, until_status
 from support.transacting import coordinator_of
 from support.waiting import until
 
@@ -92,12 +92,13 @@ def test_old_and_new_workers_share_a_table_through_an_upgrade(tmp_path: Path) ->
                 declare(book)
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(trade(registry, books))
-                for node in cluster.nodes.values():
+                status = await until_status(registry, is_whole(3), 100)
+                for node_id, node in cluster.nodes.items():
                     await more()
                     assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0
                     node.launcher = ()
                     node.start()
-                    await until_status(registry, is_whole(3), 100)
+                    status = await until_status(registry, has_rejoined(node_id, status), 100)
                 await more()
                 is_trading = False
             registry.resource("new", database=lambda: closing(connect())).do(book)
