@@ -11,10 +11,11 @@ AREA ?=
 
 .DEFAULT_GOAL := help
 .PHONY: help run test oldest compat soak zoo check lint format sim bench docs site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: test-all test-rest test-e2e test-console test-privileged test-release test-sim test-compiled test-java test-site
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile | expand -t 20
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1	\2/p' Makefile | expand -t 24
 	@echo
 	@echo "Start with: make run"
 
@@ -31,10 +32,42 @@ run: venv ## Install and run a demo until Ctrl-C: DEMO=shop or registry, NODES=1
 	@echo "==> run: the $(DEMO) demo in .run/$(if $(filter shop,$(DEMO)), (for kill -9 and failover: make run DEMO=registry NODES=3))"
 	@$(BIN)/ss-govern demo $(DEMO) --data-dir .run --nodes $(NODES) $(if $(DEMO_EXIT),--exit) $(ARGS)
 
-test: venv-oldest ## Everything that CI runs: lint, every test, simulation
-	@scripts/test.sh all
+# The tests import a small part of the installed packages, and compile that part themselves.
+test: export PIP_COMPILE ?= false
+test: venv-dev ## Lint, the fast tests, and each feature with real processes; needs only Python
+	@scripts/test.sh test
 
-oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows; part of make test
+test-all: test ## Everything that CI runs: make test, then make test-rest
+	@$(MAKE) --no-print-directory test-rest
+
+test-rest: venv-oldest ## The test targets below, and make oldest
+	@scripts/test.sh rest
+
+test-e2e: venv-dev ## The other tests with real processes; some need databases, nginx or Prometheus
+	@scripts/test.sh e2e
+
+test-console: venv-dev ## The console in a browser; needs Chromium and npm
+	@scripts/test.sh console
+
+test-privileged: venv-dev ## Partitions, full disks and power cuts; needs root
+	@scripts/test.sh privileged
+
+test-release: venv-dev ## Build a release, install it and use it
+	@scripts/test.sh release
+
+test-sim: venv-dev ## Long simulations, planted bugs and more seeds
+	@scripts/test.sh sim
+
+test-compiled: venv-dev ## The compiled hot path, its sanitizers, and the same in pure Python; needs GCC
+	@scripts/test.sh compiled
+
+test-java: venv-dev ## The Spring starter; needs a JDK and Maven
+	@scripts/test.sh java
+
+test-site: venv-dev ## The manual's site, its links and its search
+	@scripts/test.sh site
+
+oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows
 	@scripts/test.sh oldest
 
 compat: venv-dev ## Test with other projects' real clients and servers; needs Java, Go and Node.js
@@ -94,8 +127,8 @@ release: venv-dev ## Build wheel, source package, SBOM, release notes and checks
 	@$(BIN)/python scripts/release.py $(ARGS)
 
 clean: ## Remove caches, demo data and build output
-	@echo "==> clean: caches, .run, .bench, .compat, dist, site"
-	@rm -rf .run .bench .compat dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	@echo "==> clean: caches, .run, .bench, .compat, .reports, dist, site"
+	@rm -rf .run .bench .compat .reports dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	@find src tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} + 2>/dev/null || true
 
 distclean: clean ## Like clean, and also remove the virtual environment

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make compat`: install the programs of examples/clients in .compat/, and test them.
 # Arguments go to pytest, and AREA selects the tests of one area. Without either, the long trials
-# that `make test` leaves out run too.
+# that `make test-all` leaves out run too.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,7 +19,8 @@ files=tests/compat
 
 if [ -z "${AREA:-}" ] && [ $# = 0 ]; then
     echo "==> compat: long trials with real processes"
-    .venv/bin/pytest -q -m long -n "${WORKERS:-2}" --dist loadfile tests/integration tests/console
+    .venv/bin/pytest -q --stage=long -n "${WORKERS:-2}" --dist loadfile \
+        --junitxml=.reports/compat/long.xml tests/integration tests/console
 fi
 
 # In a network namespace the usual ports are free, and no library can reach another machine.
@@ -28,7 +29,7 @@ network='ip link set lo up && ip link add eth0 type veth peer name end0 &&
     ip addr add 10.99.0.1/32 dev eth0 && ip link set eth0 up && ip link set end0 up'
 namespace=(unshare --net --mount --map-root-user)
 # shellcheck disable=SC2206
-tests=(.venv/bin/pytest -v $files "$@")
+tests=(.venv/bin/pytest -v --junitxml=.reports/compat/compat.xml $files "$@")
 
 if "${namespace[@]}" sh -c "$network" 2>/dev/null; then
     echo "==> compat: tests, in a network namespace; the programs' output is in .compat/logs/"

@@ -1,7 +1,7 @@
 """Generate `ssgovern.wire.pb` from `proto/`. With --check: fail if it is not up to date.
 
 protoc makes its code refuse every protobuf older than protoc itself. That check is removed here:
-what remains is what protoc 5.26 writes, and `make test` runs it with that protobuf (ADR 7).
+what remains is what protoc 5.26 writes, and `make oldest` runs it with that protobuf (ADR 7).
 """
 
 from __future__ import annotations

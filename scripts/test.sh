@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# The stages of `make lint`, `check`, `oldest` and `test`, cheap ones first. Each prints its
-# duration. After a failure, stages that are already running finish and no further group starts.
+# The stages of `make lint`, `check`, `oldest` and the `test` targets. Each prints its duration, and
+# writes those of its tests to .reports/. After a failure, stages that are already running finish
+# and no further group starts. tests/support/stages.py decides which stage a test belongs to.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 bin=.venv/bin
+target=${1:-}
+reports=.reports/$target
 workers=${WORKERS:-2}
 real_folders=(tests/integration tests/console)
 without_real=("${real_folders[@]/#/--ignore=}")
@@ -18,11 +21,21 @@ stage() {
     shift
     echo "==> $title"
     if ! "$@"; then
-        echo "==> FAILED: $title"
-        echo "    again: ${*#quietly}"
+        echo "==> FAILED: $title" >&2
+        echo "    again: ${*#quietly}" >&2
         exit 1
     fi
     echo "    ok, $((SECONDS - began)) s"
+}
+
+# Arguments: the name of the report, a title, and the command that runs pytest.
+tests() {
+    stage "tests: $2" "${@:3}" -q --durations=5 --junitxml="$reports/$1.xml"
+}
+
+# Print the files below a folder that name a stage, so that workers need not import the others.
+marked() {
+    grep -rlE --include='test_*.py' "mark\.stage\(\"($2)\"" "$1" | sort
 }
 
 quietly() {
@@ -31,12 +44,13 @@ quietly() {
 }
 
 # Run two functions concurrently, and print the output of the second after that of the first.
+# Failures are named on standard error, which is not held back.
 # A pipeline, unlike `&`, lets Ctrl-C reach both; its `cat` ends when the first function does.
 concurrently() {
     {
         "$1" 4>&1 >&3 | {
             code=0
-            output=$("$2" 2>&1 </dev/null) || code=$?
+            output=$("$2" </dev/null) || code=$?
             cat
             echo "$output"
             exit "$code"
@@ -64,57 +78,70 @@ lint() {
 
 fast() {
     # The extra worker uses the CPU while others wait for real sockets and timers.
-    stage "tests: unit, property, conformance, simulation smoke" \
-        "$bin/pytest" -q -m "not slow" -n "$((workers + 1))" --dist worksteal "${without_real[@]}"
+    tests fast "unit, property, conformance, short simulations" \
+        "$bin/pytest" --stage=fast "$@" -n "$((workers + 1))" --dist worksteal "${without_real[@]}"
 }
 
-# The other stages use the compiled hot path, if scripts/venv.sh could build it.
-sanitizers() {
-    stage "compiled hot path: fuzzing, ASan and UBSan" "$bin/python" scripts/sanitize.py
+smoke() {
+    # shellcheck disable=SC2046
+    tests smoke "each port and feature with real processes, and a failover" "$bin/pytest" \
+        --stage=smoke -n "$((workers + 1))" --dist loadfile $(marked tests/integration smoke)
+}
+
+seeds() {
+    stage "simulation: seeds $1" "${@:2}" \
+        "$bin/python" -m ssgovern.sim --end-early --seeds "$1" --jobs "$workers"
 }
 
 # On a fresh clone, every worker would otherwise compile all tests and their imports by itself.
 collection() {
-    stage "tests: collection" quietly "$bin/pytest" -q --collect-only
+    stage "tests: collection" quietly "$bin/pytest" -q --collect-only \
+        --count-stages="$reports/stages.json"
 }
 
 starter() {
-    local title="Spring starter: javac without warnings, Checkstyle, JUnit"
-    if [ "${CI:-}" != true ] && ! { command -v javac && command -v mvn; } >/dev/null; then
-        echo "==> SKIPPED, because javac or mvn is missing: $title"
-        return
-    fi
-    stage "$title" quietly env MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1" \
+    stage "Spring starter: javac without warnings, Checkstyle, JUnit" \
+        quietly env MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1" \
         mvn -q -B -f java checkstyle:check test
 }
 
 before_tests() {
     other_lint
     collection
-    sanitizers
-    starter
+}
+
+# The other stages use the compiled hot path, if scripts/venv.sh could build it.
+compiled() {
+    tests compiled "the compiled hot path" "$bin/pytest" --stage=compiled tests/unit/compiled
+    stage "compiled hot path: fuzzing, ASan and UBSan" "$bin/python" scripts/sanitize.py
 }
 
 pure_python() {
-    stage "tests: the hot path in pure Python" env SS_GOVERN_PURE_PYTHON=1 \
-        "$bin/pytest" -q -m "not slow" tests/unit/{registry,replication,service,wire} \
+    tests pure-python "the hot path in pure Python" env SS_GOVERN_PURE_PYTHON=1 \
+        "$bin/pytest" -m "not slow" tests/unit/{registry,replication,service,wire} \
         tests/unit/node/test_{log_driver,node,shard_host,configuring}.py \
         tests/unit/api/test_{access_native,bad_input,hostile_clients}.py
 }
 
+# The arguments are stages, which share the workers.
 real_processes() {
     # The tests of a file share nodes and browsers, so they stay on one worker. They wait for
-    # time-outs more than half of the time, which is the reason for the extra worker.
-    stage "tests: real processes" "$bin/pytest" -q -n "$((workers + 1))" --dist loadfile \
-        -m "not long" --ignore=$power_cut "${real_folders[@]}"
-    # The stage above also cuts the power of loop devices; the two must not overlap.
-    stage "tests: power cuts of a node" "$bin/pytest" -q $power_cut
+    # timeouts more than half of the time, which is the reason for the extra worker.
+    # shellcheck disable=SC2046
+    tests real-processes "real processes ($*)" "$bin/pytest" "${@/#/--stage=}" \
+        -n "$((workers + 1))" --dist loadfile --ignore=$power_cut "${real_folders[@]}" \
+        $(marked tests 'e2e|privileged' | grep -vE '^tests/(integration|console)/')
+}
+
+# Other privileged tests also cut the power of loop devices, and must not overlap with these.
+power_cuts() {
+    tests power-cuts "power cuts of a node" "$bin/pytest" --stage=privileged $power_cut
 }
 
 # The SDK and the command again, with the oldest libraries in front of the locked ones.
 oldest() {
-    stage "tests: the SDK with the oldest libraries" env PYTHONPATH="$PWD/.venv/oldest:$PWD/tests" \
-        "$bin/pytest" -q -p support.oldest -m "not slow" -n "$((workers + 1))" --dist loadfile \
+    tests oldest "the SDK with the oldest libraries" env PYTHONPATH="$PWD/.venv/oldest:$PWD/tests" \
+        "$bin/pytest" -p support.oldest -m "not slow" -n "$((workers + 1))" --dist loadfile \
         tests/integration/calls/test_client_{conformance,options}.py \
         tests/integration/calls/test_{failing_callees,idle_connections,new_workers,served_requests}.py \
         tests/integration/{transactions/test_barrier_idioms,registry/test_client,rules/test_governor}.py \
@@ -124,7 +151,8 @@ oldest() {
 }
 
 real_time() {
-    real_processes
+    real_processes e2e console privileged release
+    power_cuts
     pure_python
     oldest
 }
@@ -132,14 +160,26 @@ real_time() {
 # These run in virtual time, so they can use the CPU that the real processes leave idle. The low
 # priority protects the deadlines of those processes, and is the reason for the longer time-out.
 simulations() {
-    stage "tests: long simulations and planted bugs" nice -n 15 \
-        "$bin/pytest" -q -m slow -n "$workers" --dist worksteal --timeout 3000 "${without_real[@]}"
-    stage "simulation: fixed seeds" nice -n 15 \
-        "$bin/python" -m ssgovern.sim --end-early --seeds "${SMOKE_SEEDS:-0-49}" --jobs "$workers"
+    tests sim "long simulations and planted bugs" nice -n 15 \
+        "$bin/pytest" --stage=sim -n "$workers" --dist worksteal --timeout 3000 "${without_real[@]}"
+    seeds "${SMOKE_SEEDS:-6-49}" nice -n 15
+}
+
+site() {
     stage "the manual's site, and its links" quietly nice -n 15 \
         env PYTHONPATH=scripts "$bin/python" -m manual
     stage "the manual's search" quietly nice -n 15 \
         env PYTHONPATH=scripts "$bin/python" -m manual.search_check
+}
+
+virtual_time() {
+    simulations
+    site
+}
+
+before_rest() {
+    collection
+    starter
 }
 
 # One area's tests of every tier. Its files share the workers, so that no core waits for a tier.
@@ -147,26 +187,42 @@ area() {
     local files
     files=$("$bin/python" scripts/areas.py "$1")
     # shellcheck disable=SC2086
-    stage "tests: the area $1" "$bin/pytest" -q -n "$((workers + 1))" --dist loadfile \
+    tests "$1" "the area $1" "$bin/pytest" -n "$((workers + 1))" --dist loadfile \
         --timeout 3000 $files
     if "$bin/python" scripts/areas.py --compat "$1" >/dev/null 2>&1; then
         echo "==> for its tests with other projects' programs, run: make compat AREA=$1"
     fi
 }
 
+new_reports() {
+    rm -rf "$reports"
+    mkdir -p "$reports"
+}
+
 began=$SECONDS
-case ${1:-all} in
+[[ ! $target =~ ^[a-z0-9]+$ ]] || new_reports
+case $target in
     lint) lint ;;
-    check) lint; TEST_SAMPLE=1 fast ;;
+    check) lint; TEST_SAMPLE=1 fast --stage=compiled ;;
     area) "$bin/python" scripts/areas.py "$2" >/dev/null; lint; TEST_SAMPLE=1 area "$2" ;;
-    oldest) oldest ;;
-    starter) starter ;;
-    all)
+    test)
         # Without its cache mypy takes most of a minute, on one core.
         concurrently before_tests types
         fast
-        concurrently real_time simulations
+        smoke
+        seeds 0-5
         ;;
-    *) echo "usage: $0 lint|check|area NAME|oldest|starter|all" >&2; exit 2 ;;
+    rest)
+        concurrently compiled before_rest
+        concurrently real_time virtual_time
+        ;;
+    e2e | console | release) real_processes "$target" ;;
+    privileged) real_processes privileged; power_cuts ;;
+    compiled) compiled; pure_python ;;
+    sim) simulations ;;
+    java) starter ;;
+    oldest | site | smoke) "$target" ;;
+    *) echo "$0: unknown target '$target'; make help lists the targets" >&2; exit 2 ;;
 esac
-echo "==> all passed, $((SECONDS - began)) s"
+"$bin/python" scripts/summarize_tests.py "$reports"
+echo "==> no failure, $((SECONDS - began)) s"

@@ -19,6 +19,8 @@ from hypothesis import HealthCheck, settings
 
 from ssgovern.client.connecting.introduction import PROCESS_SERVICE
 
+pytest_plugins = ["support.failures", "support.stages"]
+
 # Many container images turn the bytecode cache off. Every node and command that a test starts
 # would then compile the whole package again, which more than doubles its start-up time.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

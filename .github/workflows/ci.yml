@@ -15,16 +15,44 @@ concurrency:
   group: ${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
-# The tests need root for network namespaces and loop devices, and Debian's names of packages.
 jobs:
+  # A contributor's first run: no root, compiler, Java or npm.
+  newcomer:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: python:3.12-slim-bookworm
+      options: --init
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends git make
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: useradd --create-home newcomer && chown -R newcomer .
+      - run: runuser -u newcomer -- make test
+
+  # Some tests need root for network namespaces and loop devices, and Debian's names of packages.
   test:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14"]
+        target:
+          - test
+          - test-e2e
+          - test-console
+          - test-privileged
+          - test-release
+          - test-sim
+          - test-compiled
+          - oldest
+        include:
+          - {python: "3.11", target: test-java}
+          - {python: "3.11", target: test-site}
     container:
       image: python:${{ matrix.python }}-bookworm
       options: --init --privileged --volume /dev:/dev
@@ -33,9 +61,16 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.target }}
         env:
           PYTHON: /usr/local/bin/python${{ matrix.python }}
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: reports-${{ matrix.target }}-${{ matrix.python }}
+          path: .reports
+          include-hidden-files: true
+          if-no-files-found: ignore
 
   compat:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

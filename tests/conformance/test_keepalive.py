@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import math
+import os
 import socket
 import struct
 import sys
@@ -38,7 +39,9 @@ async def only_the_broken_one_ages(working: asyncio.Transport, broken: asyncio.T
     assert since_last_packet_s(None) == math.inf
 
 
+@pytest.mark.stage("privileged")
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to filter the packets of a TCP socket")
 @pytest.mark.parametrize("place", ["stock", "uvloop"])
 def test_a_real_kernel_answers_probes_for_its_process(place: str) -> None:
     """An idle connection stays fresh without its peer's process, unless its packets are lost."""

@@ -363,7 +363,9 @@ def test_a_node_stays_after_all_and_another_leaves(
         page.locator("#ask").get_by_role("button", name=action).click()
         return row
 
-    # The previous test killed n3; without it, no node could take over n2's shards.
+    # Without n3, no node could take over n2's shards.
+    site.cluster.nodes[3].kill()
+    expect(page.locator("#members")).to_contain_text("down", timeout=40_000)
     expect(press("n2", "Leave")).to_contain_text("leaving")
     expect(press("n2", "Stay")).not_to_contain_text("leaving")
     site.cluster.nodes[3].start()

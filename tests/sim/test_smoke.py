@@ -17,7 +17,7 @@ def test_a_short_run_finds_nothing() -> None:
 
 @pytest.mark.slow
 def test_the_smoke_set_finds_nothing_and_sees_enough() -> None:
-    """Every checker holds through faults, heals and a clean stop. `make test` runs seeds 0-49."""
+    """Every checker holds through faults, heals and a clean stop."""
     results = [simulate_node(seed, ends_early=True) for seed in (0, 11)]
 
     for result in results:

@@ -1,4 +1,4 @@
-"""Splits the cases of a heavy test: `make check` runs a sample, and `make test` runs them all."""
+"""Splits the cases of a heavy test: `make check` runs a sample, and `make test-all` runs all."""
 
 from __future__ import annotations
 

@@ -18,6 +18,7 @@ from ssgovern.client.operating.access import AccessAdministration
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.stage("smoke")
 def test_rights_hold_on_every_node_and_without_one_of_them(tmp_path: Path) -> None:
     """Every node enforces authentication, roles and revocations, even with one node killed."""
     made = init("--cluster")

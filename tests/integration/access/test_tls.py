@@ -60,6 +60,7 @@ async def why_not(node: NodeProcess, tls: TlsOption) -> str:
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.stage("smoke")
 def test_a_node_requires_trusted_certificates_and_reloads_its_own(
     node: NodeProcess, papers: Papers, tmp_path: Path
 ) -> None:

@@ -77,6 +77,7 @@ def test_a_service_moves_and_goes_back(nodes: TwoNodes, kind: str, tmp_path: Pat
 
 
 @pytest.mark.parametrize("kind", ["nacos", "consul"])
+@pytest.mark.stage("smoke")
 def test_configuration_comes_along(nodes: TwoNodes, kind: str, tmp_path: Path) -> None:
     """Items follow the old registry, except where they were changed or deleted in ours."""
     with user_of(kind, nodes.ports[kind]) as old:

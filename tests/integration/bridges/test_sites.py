@@ -380,6 +380,7 @@ def hosts() -> Iterator[Hosts]:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.stage("privileged")
 def test_two_sites_through_every_kind_of_failure(hosts: Hosts, tmp_path: Path) -> None:
     """Calls stay in the west unless `pay` is dead there, whatever happens to links and the east."""
     with ExitStack() as stack:

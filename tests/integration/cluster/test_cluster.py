@@ -22,6 +22,7 @@ def has_joined(number: int) -> Callable[[ClusterStatus], bool]:
 
 
 @pytest.mark.timeout(120 + 40 * ROUNDS)
+@pytest.mark.stage("smoke")
 def test_a_killed_node_costs_seconds_and_nothing_else(three: Cluster) -> None:
     """Killing any node loses no acknowledged write, fails no call and empties no list."""
 

@@ -72,6 +72,7 @@ async def fill_the_logs(registry: ssgovern.Registry) -> None:
 
 
 @more_if_asked("other", "controller")
+@pytest.mark.stage("privileged")
 def test_a_node_with_a_full_disk_steps_aside(
     small: dict[int, SmallDisk], tmp_path: Path, role: str
 ) -> None:
@@ -150,6 +151,7 @@ def powered(tmp_path: Path) -> Iterator[dict[int, LoopDisk]]:
 
 
 @pytest.mark.parametrize("nodes", [(1,), (1, 2, 3)], ids=["one", "all"])
+@pytest.mark.stage("privileged")
 def test_acknowledged_writes_survive_a_power_cut(
     powered: dict[int, LoopDisk], tmp_path: Path, nodes: tuple[int, ...]
 ) -> None:

@@ -48,7 +48,7 @@ SPARING_LINKS = {
 """By the check that finds them: a firewall that drops only new connections, and a bad cable."""
 needs_nft = pytest.mark.skipif(not shutil.which("nft"), reason="there is no `nft` command")
 
-pytestmark = pytest.mark.timeout(180 + 10 * PARTITION_S)
+pytestmark = [pytest.mark.stage("privileged"), pytest.mark.timeout(180 + 10 * PARTITION_S)]
 
 
 class Site:

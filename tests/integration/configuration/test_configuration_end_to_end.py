@@ -89,6 +89,7 @@ def test_killed_nodes_tear_no_release(three: Cluster) -> None:
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.stage("smoke")
 def test_a_backup_includes_configuration_history(tmp_path: Path) -> None:
     """Restored configuration keeps its history and continues from its last version."""
     node = NodeProcess(tmp_path / "node")

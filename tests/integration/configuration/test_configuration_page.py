@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
@@ -27,6 +28,7 @@ def test_both_languages_show_the_same() -> None:
     assert bare[0] == bare[1]
 
 
+@pytest.mark.stage("smoke")
 def test_a_running_program_receives_an_edit(tmp_path: Path) -> None:
     """A program reads a published file as a typed value and receives later edits."""
     commands, program, *_ = blocks("configuration.md")

@@ -33,6 +33,7 @@ def test_both_languages_show_the_same_code(page: str) -> None:
     assert english == chinese
 
 
+@pytest.mark.stage("smoke")
 def test_the_first_example_exposes_a_service_with_tls_a_key_and_a_canary() -> None:
     """The rules are read from the page. A key can then be rotated, and survives `--prune`."""
     callees = [HttpCallee(version, 200) for version in ("v1", "v2")]

@@ -104,6 +104,7 @@ def rules_file(site: Site, text: str) -> str:
     return str(file)
 
 
+@pytest.mark.stage("smoke")
 def test_a_drain_waits_for_the_next_poll(site: Site, http: httpx.Client) -> None:
     """Receiving a list is not enough: a drain ends once the program has named its tag."""
     register(http, "drained", "v1", "v2")

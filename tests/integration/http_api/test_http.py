@@ -60,6 +60,7 @@ def node(tmp_path: Path, *launcher: str) -> Iterator[tuple[NodeProcess, int]]:
         process.kill()
 
 
+@pytest.mark.stage("smoke")
 def test_a_node_is_read_measured_and_stopped(tmp_path: Path) -> None:
     """SDK registrations are visible over HTTP, and a shutdown closes idle connections."""
     with node(tmp_path) as (process, port):

@@ -24,7 +24,7 @@ from support.waiting import wait_until
 
 import ssgovern
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.stage("release"), pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).parents[3]
 STARTER_VERSION = re.sub("[.]dev.*", "-SNAPSHOT", ssgovern.__version__)

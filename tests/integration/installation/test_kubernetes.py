@@ -51,6 +51,7 @@ def until_well(pods: Pods, nodes: dict[int, str]) -> None:
     wait_until(is_well, pods.logs, WAIT_S)
 
 
+@pytest.mark.stage("privileged")
 def test_a_cluster_of_pods(pods: Pods) -> None:
     """Three pods form a cluster, a fourth joins, a replaced pod rejoins, and a pod can leave."""
     three = {number + 1: f"ss-govern-{number}" for number in range(3)}

@@ -8,6 +8,7 @@ from pathlib import Path
 import dns.asyncquery
 import dns.message
 import httpx
+import pytest
 from support.clusters import Cluster, is_whole, until_open, until_status
 from support.processes import NodeProcess, free_port
 
@@ -24,6 +25,7 @@ def test_a_taken_port_names_the_flag_to_change(tmp_path: Path) -> None:
     assert "name another address with --dns-host, --dns-port" in node.said()
 
 
+@pytest.mark.stage("smoke")
 def test_clients_move_to_another_node_and_lose_nothing(tmp_path: Path) -> None:
     """After kill -9, renewals at another node keep the living instances, and dead ones expire."""
     cluster = Cluster(tmp_path, 3)

@@ -71,6 +71,7 @@ async def _survive(cluster: Cluster, ports: dict[int, int]) -> None:
                 await _sent_away(client)
 
 
+@pytest.mark.stage("smoke")
 def test_instances_outlive_their_node_but_not_their_client(tmp_path: Path) -> None:
     """After kill -9, instances stay listed, and the dead node's leases do not keep them."""
     cluster = Cluster(tmp_path, 3, 0, "--nacos-namespace", "test")

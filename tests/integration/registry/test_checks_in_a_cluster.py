@@ -6,6 +6,7 @@ import asyncio
 import sys
 from pathlib import Path
 
+import pytest
 from support.clusters import Cluster, is_whole, until_status
 from support.waiting import until
 
@@ -14,6 +15,7 @@ from ssgovern.model import shard_of
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 
 
+@pytest.mark.stage("smoke")
 def test_a_new_primary_goes_on_probing(tmp_path: Path) -> None:
     """After `kill -9` of the primary, a failure of the application is still noticed and shown."""
     cluster = Cluster(tmp_path, 3)

@@ -56,6 +56,7 @@ def ids(instances: tuple[Instance, ...]) -> list[str]:
     return [each.id for each in instances]
 
 
+@pytest.mark.stage("smoke")
 def test_register_discover_and_subscribe(node: NodeProcess) -> None:
     """A subscriber sees another client's registrations, updates and removals as they happen."""
 
@@ -85,6 +86,7 @@ def test_register_discover_and_subscribe(node: NodeProcess) -> None:
     play(program)
 
 
+@pytest.mark.stage("smoke")
 def test_a_killed_node_comes_back_unnoticed(node: NodeProcess) -> None:
     """After `kill -9` the session resumes at the same revision, with no change or empty list."""
 

@@ -22,6 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 _ALARM = "{kind: alarm, service: ledger, rules: [{name: few, when: {metric: instances, above: 9}}]}"
 
 
+@pytest.mark.stage("smoke")
 def test_a_team_steers_only_its_own_rollouts(tmp_path: Path) -> None:
     """A caller's rollout of its own item cannot block the service, nor follow a hidden alarm."""
     made = run_forked("access", "init", "-d", str(tmp_path / "data"), "--json")

@@ -68,6 +68,7 @@ async def found(governor: Governor, host: str) -> CallTarget:
     return target
 
 
+@pytest.mark.stage("smoke")
 def test_drains_and_rules_are_obeyed_when_they_are_acknowledged(node: NodeProcess) -> None:
     """Once a drain returns no call goes to the instance; rules reach the caller and the callee."""
 

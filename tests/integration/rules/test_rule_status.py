@@ -60,6 +60,7 @@ def admitted(port: int) -> int:
     return sum(get(port)[0] == 200 for _ in range(5))
 
 
+@pytest.mark.stage("smoke")
 def test_a_limit_is_enforced_only_by_the_instances_that_refuse_calls(site: Site) -> None:
     """Regression: a limit on a program under plain `run` was shown as applied."""
     limit = "{kind: limit, service: mail, rules: [{name: all, rate: 2/h}]}"

@@ -46,6 +46,7 @@ async def fill(registry: ssgovern.Registry, held: list[str]) -> None:
         held.append(one.instance.id)
 
 
+@pytest.mark.stage("privileged")
 def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path) -> None:
     """Writes are refused and reads answered while the disk is full; then both work again."""
     node = NodeProcess(small_disk / "node")
@@ -75,6 +76,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path) -> None:
         node.kill()
 
 
+@pytest.mark.stage("privileged")
 def test_a_node_that_is_killed_on_a_full_disk_starts_there(small_disk: Path) -> None:
     """A node starts on a full disk, serves reads, and accepts writes once there is space."""
     node = NodeProcess(small_disk / "node")

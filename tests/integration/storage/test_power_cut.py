@@ -66,6 +66,7 @@ async def write(
 
 
 @pytest.mark.timeout(60 + 30 * ROUNDS)
+@pytest.mark.stage("privileged")
 def test_acknowledged_writes_survive_a_power_cut(disk: LoopDisk) -> None:
     """After a power cut a node starts unaided, and no acknowledged write is undone."""
     small = ("--storage-segment-bytes", str(1 << 20))

@@ -66,6 +66,7 @@ async def tokens_for(address: str, admin: str) -> list[str]:
     return tokens
 
 
+@pytest.mark.stage("smoke")
 def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) -> None:
     """The survivor continues from the ledger: it repeats nothing, and releases the switch."""
     admin = json.loads(run("access", "init", "-d", str(tmp_path / "data"), "--json"))["token"]

@@ -113,6 +113,7 @@ def send_with_opentelemetry(http: str, target: str) -> str:
     return f"{root.get_span_context().trace_id:032x}"
 
 
+@pytest.mark.stage("smoke")
 def test_a_node_runs_a_collector_for_opentelemetry(
     stack: ExitStack, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -166,6 +167,7 @@ def test_a_node_runs_a_collector_for_opentelemetry(
     run("fsck", "-d", str(watched.node.data_dir))
 
 
+@pytest.mark.stage("privileged")
 def test_counts_are_exact_over_kills_and_a_full_disk(stack: ExitStack, tmp_path: Path) -> None:
     """Calls equal those sent, spans do unless counted as lost, and a dead collector is named."""
     disk = SmallDisk(tmp_path / "disk", "64M")

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import pytest
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
@@ -29,6 +30,7 @@ def test_both_languages_show_the_same() -> None:
         assert blocks(f"{page}.md") == blocks(f"{page}.zh-CN.md")
 
 
+@pytest.mark.stage("smoke")
 def test_the_examples(tmp_path: Path) -> None:
     """The commands print what the page shows, and a saga survives both programs."""
     shown = blocks("transactions.md")

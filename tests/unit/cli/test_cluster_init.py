@@ -168,6 +168,7 @@ def test_the_unit_is_the_documented_one(written: Path) -> None:
     assert (written / "node-1/ss-govern.service").read_bytes() == documented.read_bytes()
 
 
+@pytest.mark.stage("e2e")
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_the_unit_of_the_gateway(written: Path, tmp_path: Path) -> None:
     """`systemd-analyze verify` reports no problem in it."""

@@ -84,6 +84,7 @@ def test_the_panels_of_the_dashboard_do_not_cover_each_other() -> None:
         taken |= cells
 
 
+@pytest.mark.stage("e2e")
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
 def test_promtool_accepts_the_rules() -> None:
     """The alert rules pass `promtool check rules`."""
@@ -107,6 +108,7 @@ def test_the_unit_starts_a_node_that_may_have_all_its_clients() -> None:
     assert int(unit_value("LimitNOFILE")) > LimitsConfig().connections_max
 
 
+@pytest.mark.stage("e2e")
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     """`systemd-analyze verify` reports no problem in the unit."""

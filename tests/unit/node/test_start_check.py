@@ -93,6 +93,7 @@ def test_a_node_that_runs_is_no_fault(tmp_path: Path) -> None:
     assert asyncio.run(body()) == RUNS
 
 
+@pytest.mark.stage("privileged")
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs to become another user")
 @pytest.mark.parametrize("mode", [0o755, 0o700])
 def test_a_directory_that_another_user_has_is_refused(mode: int) -> None:

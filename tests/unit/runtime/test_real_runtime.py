@@ -105,6 +105,7 @@ def test_a_disk_works_when_connections_have_taken_every_descriptor(tmp_path: Pat
 
 
 @pytest.mark.skipif(not os.path.exists("/proc/self/mem"), reason="nothing that fails to be read")
+@pytest.mark.stage("privileged")
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, which may give files away")
 def test_files_created_by_root_get_the_directorys_owner(tmp_path: Path) -> None:
     """Files that root creates get the directory's owner, so the node can use them."""
