@@ -186,8 +186,8 @@ class Load:
             service = f"orders-{(writer + number) % SERVICES}"
             began = loop.time()
             try:
-                if number % 4 == 0 and self.present:
-                    place = next(p for p in self.present if p[1].startswith(f"w{writer}-"))
+                own = (each for each in self.present if each[1].startswith(f"w{writer}-"))
+                if number % 4 == 0 and (place := next(own, None)):
                     registration = self.present.pop(place)  # from now on unknown
                     await registration.deregister(timeout=self._timeout_s)
                     if self.counts:
