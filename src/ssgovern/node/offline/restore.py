@@ -87,7 +87,7 @@ async def restore_backup(
     )
     instances, held = 0, Counter[str]()
     for number, (saved, chunks) in enumerate(backup.shards()):
-        state = _state_of(saved, chunks)
+        state = state_of(saved, chunks)
         for name, part in state.parts.items():
             held[name] += part.on_backup_restored()
         began = LogPosition(epoch, saved.position.revision + 1)
@@ -122,7 +122,8 @@ async def restore_backup(
     return Restored(identity, epoch, instances, missing, access, dict(+held))
 
 
-def _state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
+def state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
+    """Decode one shard of a backup. Raises CorruptionError."""
     state = ShardState(ShardId(saved.shard))
     try:
         restore(state, saved.position, chunks)

@@ -46,7 +46,7 @@ async def list_items(target: Target, prefix: str, search: str, all_groups: bool)
             if search:
                 found = await configuration.items(prefix, search=search, left_out=True, group=group)
                 searched += [(group, each) for each in found]
-        groups = [] if listed else await configuration.groups()
+        groups = [] if listed or all_groups else await configuration.groups()
         authors = await shown_authors(registry, (each.version.author for _, each in listed))
     where = f"namespace {target.namespace}" + ("" if all_groups else f", group {target.group_name}")
     if search:

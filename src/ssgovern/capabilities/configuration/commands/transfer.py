@@ -50,7 +50,7 @@ from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,
 )
-from ssgovern.model import check_name
+from ssgovern.model import ServiceKey, check_name
 
 _FAULTS_SHOWN = 20
 _GROUPS_SHOWN = 5
@@ -114,6 +114,7 @@ Examples:
   ss-govern config copy orders.yaml -n staging --to-namespace prod --dry-run
   ss-govern config copy --all -n staging -g shop --to-namespace prod
   ss-govern config copy --all-groups -n staging --to-namespace prod
+  ss-govern config copy --all-groups -n prod --from-backup monday.ssgb --keys-file config.keys
 """
 
 
@@ -123,6 +124,17 @@ Examples:
 @all_groups_option
 @click.option("--to-namespace", metavar="NAMESPACE", help="[default: the same]")
 @click.option("--to-group", metavar="GROUP", help="[default: the same]")
+@click.option(
+    "--from-backup",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="Read the items from this backup instead of from the cluster.",
+)
+@click.option(
+    "--keys-file",
+    default="",
+    metavar="FILE",
+    help="With --from-backup: the nodes' config.keys_file, for secret items.",
+)
 @dry_run_option
 @comment_option
 @client_command
@@ -135,8 +147,10 @@ async def copy(
     to_group: str | None,
     dry_run: bool,
     comment: str,
+    from_backup: Path | None = None,
+    keys_file: str = "",
 ) -> int:
-    """Copy items to another namespace or group; the difference is shown first."""
+    """Copy items to another namespace or group, or from a backup; shows the difference first."""
     if bool(names) == (every or all_groups):
         raise InvalidArgumentError("name the items, or pass --all or --all-groups", field="NAME")
     if all_groups and to_group:
@@ -146,6 +160,16 @@ async def copy(
     destination = replace(
         target, namespace=to_namespace or target.namespace, group=to_group or target.group_name
     )
+    if from_backup is not None:
+        saved = await _in_backup(
+            from_backup, keys_file, target, names, to_group, all_groups=all_groups
+        )
+        async with connected(destination) as other:
+            comment = comment or f"copied from {from_backup.name}"
+            sync = ItemSync(
+                destination, other.configuration, "of the backup", dry_run=dry_run, comment=comment
+            )
+            return await _make(sync, saved, [])
     if (destination.namespace, destination.group) == (target.namespace, target.group_name):
         raise InvalidArgumentError(
             "source and destination are the same: pass --to-namespace or --to-group",
@@ -181,6 +205,39 @@ async def copy(
             comment=comment or f"copied from {place}",
         )
         return await _make(sync, wanted, left_out)
+
+
+async def _in_backup(
+    file: Path,
+    keys_file: str,
+    target: Target,
+    names: Sequence[str],
+    to_group: str | None,
+    *,
+    all_groups: bool,
+) -> Wanted:
+    try:
+        from ssgovern.capabilities.configuration.commands.backup_items import items_in
+    except ModuleNotFoundError as error:
+        raise click.ClickException(
+            f"--from-backup needs the package {error.name}: pip install 'ss-govern[server]'"
+        ) from error
+
+    def is_wanted(key: ServiceKey) -> bool:
+        is_there = key.namespace == target.namespace and (
+            all_groups or key.group == target.group_name
+        )
+        return is_there and (not names or key.service in names)
+
+    items = await items_in(file, keys_file, is_wanted)
+    missing = sorted(set(names) - {key.service for key in items})
+    if missing or not items:
+        place = target.namespace if all_groups else f"{target.namespace}/{target.group_name}"
+        raise NotFoundError(f"the backup has no {', '.join(missing) or 'items'} in {place}")
+    wanted: Wanted = {}
+    for key, item in sorted(items.items()):
+        wanted.setdefault(to_group or key.group, {})[key.service] = item
+    return wanted
 
 
 async def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
