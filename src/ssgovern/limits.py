@@ -801,6 +801,19 @@ FOREIGN_UNUSED_MS = 240_000
 """How long a node keeps its local copy of a service or group that nobody reads."""
 FOREIGN_LOAD_MS = 4_000
 """How long the first read of a service or group waits for the node to load its local copy."""
+FOREIGN_OWN_SHARDS_AFTER_MS = 500
+"""If the node's own shards have that service or group, they supply the copy after this time."""
+FOREIGN_OPEN_WAIT_MS = 10_000
+"""How long a starting node keeps these ports closed while some shard does not answer."""
+UNFIT_PATIENCE_MS = 2_000
+"""How long a node is unfit before its ports send clients away, which a slow election must not."""
+DISMISSAL_PAUSE_MS_MIN = 60_000
+DISMISSAL_PAUSE_MS_MAX = 600_000
+"""A client that returns to an unfit node may stay as long as the fault has lasted, within these."""
+DISMISSAL_AGE_MS = 3_000
+"""A new connection stays this long, so that a starting application finishes its first reads."""
+DISMISSALS_PER_CHECK_MAX = 500
+DISMISSALS_KEPT = 100_000
 FOREIGN_OWN_WRITE_MS = 1_000
 """How long a read waits for a write that was made through this node to appear in the node's local
 copy of the service.

@@ -38,6 +38,7 @@ from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import validation
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit
+from ssgovern.service.fitness import Fitness
 from ssgovern.service.health import TargetPolicy
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -529,6 +530,10 @@ class Site:
             "rollouts": self.rollouts,
             "polling": self.polling,
         }
+
+    @property
+    def fitness(self) -> Fitness:
+        return Fitness(float)
 
     def not_ready(self) -> str:
         return self.why_not

@@ -260,7 +260,7 @@ def decide_stopping(
     if request.if_spared and not can_spare(state, request.node):
         raise OverloadedError(f"the cluster cannot do without node {request.node} now")
     draft = Draft(state)
-    why = "it is slow" if request.if_spared else "it stops"
+    why = "it is unfit to serve" if request.if_spared else "it stops"
     if request.is_unreachable:
         why = "most of its peers cannot reach it"
     add_fencing(draft, rules, [request.node], why)

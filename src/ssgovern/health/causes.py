@@ -12,6 +12,8 @@ from ssgovern.errors import Cause
 from ssgovern.health.findings import Finding
 from ssgovern.health.wording import WORDING
 
+WITHDRAWALS = ("disk-full", "node-slow")
+"""The checks of the faults for which a node gives up its roles, and which only it can report."""
 _WITH_REMEDY = (
     *(Cause.EXPIRED, Cause.SECRET, Cause.STRANGER),
     *(Cause.LARGE_PACKETS, Cause.INBOUND, Cause.OUTBOUND),
@@ -33,7 +35,8 @@ def with_causes(findings: Sequence[Finding]) -> Iterator[Finding]:
     remedies = {
         (node,): each.remedy
         for each in findings
-        if each.check == "other-cluster" or (each.check == "unreachable" and each.cause)
+        if each.check in ("other-cluster", *WITHDRAWALS)
+        or (each.check == "unreachable" and each.cause)
         for node in each.nodes
     }
     for each in findings:

@@ -53,9 +53,23 @@ def check_list(status: ClusterStatus, facts: Facts) -> Iterator[Finding]:
     )
     yield from _layout(status, facts)
     yield from advise_backups(facts)
+    yield from _refused_clients(facts)
     if is_clustered:
         yield from _replication(status)
         yield from _peers(facts)
+
+
+def _refused_clients(facts: Facts) -> Iterator[Finding]:
+    """This is only advice, because anybody can cause a refusal."""
+    by_port: dict[str, set[str]] = {}
+    for client in (client for each in facts.values() for client in each.refused_clients):
+        if not client.rules_item:
+            line = f"{client.name or 'a client'} at {client.address}: {client.reason or 'refused'}"
+            by_port.setdefault(client.port, set()).add(line)
+    remedy = "correct their credentials, or give them the right or the setting that they lack."
+    for port, lines in sorted(by_port.items()):
+        problem = f"the {port} port keeps refusing {len(lines)} of its clients"
+        yield Finding("client-refused", "advice", problem, remedy, "; ".join(sorted(lines)[:10]))
 
 
 def _merged(of_nodes: Mapping[int, Iterable[Finding]]) -> Iterator[Finding]:

@@ -11,6 +11,7 @@ from fnmatch import fnmatchcase
 
 from ssgovern import limits
 from ssgovern.health.backups import check_backups
+from ssgovern.health.causes import WITHDRAWALS
 from ssgovern.health.findings import Finding, by_node, found, grouped, span
 from ssgovern.health.links import check_links, check_packet_loss
 from ssgovern.wire.pb.health_pb2 import CertificateFacts, NodeFacts, NodeReport
@@ -62,6 +63,13 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
         yield found("versions-differ", "advice", detail=by_node(versions))
     if older := [each.node_id for each in reports if each.is_older]:
         yield found("not-checked", "advice", older)
+
+
+def check_withdrawn(reports: Sequence[NodeReport]) -> Iterator[Finding]:
+    """Say why nodes that run have given up their roles."""
+    for node, facts in facts_of(reports).items():
+        findings = _resources(node, facts, is_older=False)
+        yield from (each for each in findings if each.check in WITHDRAWALS)
 
 
 def check_keys(facts: Facts) -> Iterator[Finding]:

@@ -514,6 +514,16 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
         _NEW_TOKEN,
     ),
+    "majority-lost": (
+        (
+            "the cluster had no majority and accepted no writes for {lasted}, until {until}",
+            "集群曾失去多数派，有 {lasted} 无法写入，至 {until} 结束",
+        ),
+        (
+            "it has recovered. Check the nodes' logs, and the applications that started then.",
+            "集群已经恢复。请从节点日志中查明原因，并检查在此期间启动的应用。",
+        ),
+    ),
     "backup-late": (
         ("the last backup is {age} old", "最近一次备份已是 {age} 之前"),
         (

@@ -38,6 +38,7 @@ from ssgovern.node.metrics.shards import ShardMetrics
 from ssgovern.node.metrics.tls import TlsMetrics
 from ssgovern.node.node import Node
 from ssgovern.runtime import Runtime
+from ssgovern.service.fitness import Fitness
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
@@ -201,6 +202,10 @@ class NodeBackend:
         if not node.listening:
             raise UnavailableError("this node is starting")
         return node
+
+    @property
+    def fitness(self) -> Fitness:
+        return self._node.fitness
 
     def not_ready(self) -> str:
         return self._node.not_ready()

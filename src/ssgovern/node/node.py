@@ -75,6 +75,7 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access_audit import AuditedChange
 from ssgovern.service.audit import Audit
 from ssgovern.service.cluster_events import ClusterEvents
+from ssgovern.service.fitness import Fitness
 from ssgovern.service.lost import LostInstances
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -236,6 +237,7 @@ class Node:
             self.access, self.decide_access, runtime, self._audit_access_change
         )
         self.audit = Audit(runtime.wall_ms)
+        self.fitness = Fitness(asyncio.get_running_loop().time)
         self._audit_log = AuditLog(self.audit)
         self.cluster_client = ClusterClient(self._own_client)
         """Forwards requests to other nodes."""
@@ -436,6 +438,7 @@ class Node:
             shards,
             self._log_driver,
             access=self.access,
+            fitness=self.fitness,
             brought=brought,
             secrets=self.secrets,
             tls=self.tls,

@@ -6,6 +6,8 @@ ports are open only while the node serves, so that at other times clients move o
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -24,7 +26,10 @@ from ssgovern.api.foreign.topic_cache import (
 )
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
+from ssgovern.client.operating.listing import list_services
+from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group
 from ssgovern.node.access.ticket_keys import TicketKeys
 from ssgovern.node.config.keys import ServerConfig
@@ -36,10 +41,19 @@ from ssgovern.transport.admission import Admission
 from ssgovern.transport.overload import Shortage
 from ssgovern.wire.pb import applied_pb2
 
+log = logging.getLogger("ssgovern.node")
+
 _FORMAT_OF_KEYS = 4
 """The first format of a cluster in which every node verifies tickets with a key."""
 _ISSUED_OLDER_TICKETS = "nacos"
 """The only port that gave out tickets in version 0.2, and so the only one that accepts them."""
+
+
+class _PortBackend(NodeBackend):
+    """A stopping node serves these ports until it has moved their clients away."""
+
+    def _serving(self) -> Node:
+        return self._node
 
 
 @asynccontextmanager
@@ -47,9 +61,11 @@ async def serving(
     node: Node, config: ServerConfig, runtime: Runtime
 ) -> AsyncIterator[dict[str, ProtocolContext]]:
     """Yield the context of each protocol, by name, and run what they share during the block."""
-    most = config.limits.followed_max
-    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms, most)
-    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most)
+    if config.is_clustered:
+        await _until_shards_answer(node)
+    most, own = config.limits.followed_max, _PortBackend(node, node.cluster_client, runtime)
+    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms, most, own)
+    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most, own)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
     admission = Admission(node.overload)
@@ -72,6 +88,28 @@ async def serving(
         node.push.applied.unconfirmed_ports = services.ports_of
         node.push.applied.foreign_followers = partial(_followers, contexts.values())
         yield contexts
+
+
+async def _until_shards_answer(node: Node) -> None:
+    """Wait a while until the node is ready and every primary answers.
+
+    Nacos's Python client stops listening for good if its first requests are held.
+    """
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + limits.FOREIGN_OPEN_WAIT_MS / 1000.0
+    while not node.is_stopping:
+        if not (obstacle := node.membership.not_ready()):
+            try:
+                await list_services(
+                    await node.cluster_client.session(), SYSTEM_NAMESPACE, "none", "", 1.0
+                )
+                return
+            except SsGovernError as error:
+                obstacle = error.message
+        if loop.time() >= until_s:
+            log.warning("opening the ports although the cluster does not answer: %s", obstacle)
+            return
+        await asyncio.sleep(0.1)
 
 
 def _followers(
@@ -108,7 +146,7 @@ def _context(
     admission: Admission,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
-    backend = NodeBackend(node, node.cluster_client, runtime)
+    backend = _PortBackend(node, node.cluster_client, runtime)
     roles = config.protocols[name].anonymous_roles
     accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
     tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)

@@ -35,7 +35,7 @@ from ssgovern.errors import (
 from ssgovern.model import Demand, Reach, ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
-from ssgovern.service.node_tokens import NodeTokens, VerifiedNode
+from ssgovern.service.node_tokens import BEGIN, NodeTokens, VerifiedNode
 from ssgovern.service.token_uses import TokenUseTracker
 from ssgovern.wire.pb import model_pb2, native_pb2
 
@@ -332,6 +332,11 @@ class Access:
     def node_of(self, token: str, session_id: bytes, nonce: bytes) -> VerifiedNode | None:
         """Return the node that a token authenticates, if any. Works with access control off too."""
         return None if self.nodes is None else self.nodes.check(token, session_id, nonce)
+
+    def takes_for_node(self, token: str) -> bool:
+        """Whether a node's token needs no proof: there is no access control and no secret."""
+        is_open = self.nodes is not None and self.nodes.are_unprovable and not self.enforced
+        return is_open and token.startswith(BEGIN)
 
     def _authenticate_node(self, token: str, session_id: bytes, nonce: bytes) -> Principal:
         verified = self.node_of(token, session_id, nonce)

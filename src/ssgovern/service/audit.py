@@ -15,10 +15,11 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 
 from ssgovern import limits
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import PermissionDeniedError, SsGovernError, UnauthenticatedError
 from ssgovern.model.hosts import counted_as
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.service.access import ANYBODY, Principal
+from ssgovern.service.refused_clients import RefusedClients
 from ssgovern.wire.pb import native_pb2
 
 OK = "ok"
@@ -40,6 +41,13 @@ def _is_bookkeeping(entry: native_pb2.AuditEntry) -> bool:
     """Whether a node has written ss-govern's own state, such as the ledger of alarms."""
     is_own = entry.target.startswith(f"{SYSTEM_NAMESPACE}/")
     return is_own and entry.outcome == OK and _NODE.fullmatch(entry.who) is not None
+
+
+def _is_refusal(way: str, error: SsGovernError | None) -> bool:
+    """A person sees the console's refusals, and our own commands try what they may be denied."""
+    if isinstance(error, PermissionDeniedError):
+        return way not in ("console", "native")
+    return isinstance(error, UnauthenticatedError) and way != "console"
 
 
 def _is_by(entry: native_pb2.AuditEntry, who: str) -> bool:
@@ -92,6 +100,7 @@ class Audit:
         self._rate_known = _RateLimit()
         self._rate_unknown = _RateLimit()
         self.node_id = 0
+        self.refused = RefusedClients(wall_ms)
         self.lost = 0
         """The number of entries that could not be written to disk."""
         self.on_entry: Callable[[native_pb2.AuditEntry], None] = _ignore
@@ -118,6 +127,10 @@ class Audit:
 
         `changes` may be a function, which is not called if the rate limit drops the entry.
         """
+        if _is_refusal(way, error):
+            self.refused.note(
+                way, _counted_as(origin), str(error), "" if principal is None else principal.name
+            )
         now_ms = self._wall_ms()
         if principal is None or error is not None:
             rate = self._rate_unknown if principal is None else self._rate_known

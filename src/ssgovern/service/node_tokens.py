@@ -48,6 +48,8 @@ class NodeTokens:
         self.node_id = node_id
         self.keys = keys
         self._random_bytes = random_bytes
+        self.are_unprovable = False
+        """Whether the cluster has no secret, so that any process may act as one of its nodes."""
         self.accepts_older: Callable[[], bool] = lambda: False
 
     def challenge(self) -> bytes:

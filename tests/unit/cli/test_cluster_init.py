@@ -7,6 +7,7 @@ import shutil
 import socket
 import stat
 import subprocess
+import time
 from contextlib import chdir
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from ssgovern.node.access.store import founding_access
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.load import load_config
 from ssgovern.node.tls.certificates import read_certificates
+from ssgovern.node.tls.ports import read_material
 from ssgovern.service.access import Access
 
 THREE = "10.0.0.1 b.example [fd00::3]:7500"
@@ -222,3 +224,34 @@ def test_the_probe_finds_a_gateway_by_its_own_options() -> None:
         words = f"cluster probe --host 0.0.0.0 -m a=b --certificates x --tls-port {port} --zone a"
         assert CliRunner().invoke(app, words.split()).output == f"serves port {port}\n"
     assert CliRunner().invoke(app, words.split()).exit_code == 1
+
+
+def test_a_lost_operators_folder_is_rebuilt_from_a_node(written: Path, tmp_path: Path) -> None:
+    """A renewal makes no CA meanwhile; then old and new nodes share secrets and trust."""
+    operator = tmp_path / "operator"
+    renewal = CliRunner().invoke(app, ["tls", "init", "--out", str(operator)])
+    assert (renewal.exit_code, operator.exists()) == (2, False)
+    said = init(tmp_path, f"{THREE} --rebuild-from {written}/node-4")
+    init(tmp_path, "10.0.0.5 --add --id 5")
+    old, new = config_in(written / "node-1"), config_in(tmp_path / "node-5")
+    assert (old.cluster_secrets, old.section("config").keys) == (
+        new.cluster_secrets,
+        new.section("config").keys,
+    )
+    assert f'admin_token_hash = "{new.access.admin_token_hash}"' in said
+    trusting = new.tls.model_copy(update={"ca": str(operator / "ca.pem")})
+    for folder in (written / "node-1", tmp_path / "node-5"):
+        with chdir(folder):
+            assert not read_material(trusting, int(time.time() * 1000)).rejection
+
+    shutil.copy(written / "operator/ca.pem", operator)
+    assert "ca.key is not the key" in init(tmp_path, "10.0.0.6 --add", 2)
+    assert not (tmp_path / "node-6").exists()
+
+
+def test_the_installer_learns_of_a_backup_folder_on_another_disk(tmp_path: Path) -> None:
+    """The unit must name that folder, or it is read-only."""
+    file = tmp_path / "ss-govern.toml"
+    file.write_text('[backup]\ndir = "/mnt/other disk"\n')
+    done = CliRunner().invoke(app, ["cluster", "probe", "--config", str(file), "--folders"])
+    assert "/mnt/other disk" in done.output.splitlines()

@@ -463,7 +463,7 @@ def test_a_slow_node_does_not_withdraw_while_stopping(stage: Stage, leaves: bool
     stage.controller_is("a:1")
     stage.run(2.0)
     assert stage.process.loop is not None
-    slow = SlowNodeMonitor(ME, Metadata(4), stage.member, lambda: 1.0)
+    slow = SlowNodeMonitor(ME, Metadata(4), stage.member, lambda: 1.0, lambda: asyncio.sleep(0, ""))
     stage.process.loop.create_task(slow.run(lambda: None))
     if leaves:
         stage.member.leave()

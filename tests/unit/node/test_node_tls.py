@@ -140,6 +140,30 @@ def test_unusable_files_are_ignored_and_logged(
     assert (tls.reloads, tls.reloads_failed) == (1, 1)
 
 
+@pytest.mark.parametrize(("authority", "hosts"), [("other CA", HERE), ("test CA", ("elsewhere",))])
+def test_a_certificate_that_clients_would_reject_is_not_loaded(
+    papers: Papers, authority: str, hosts: tuple[str, ...]
+) -> None:
+    """Regression: a certificate of a new CA was loaded, and no client could connect."""
+    tls = NodeTls(config_of(papers), Clock(), "127.0.0.1")
+    first = tls.material
+    papers.replace(issue(ca(authority), "renewed", hosts, now(), server=True))
+    tls.poll()
+    tls.poll()
+    assert tls.material is first
+    assert "would reject this certificate" in tls.fault
+
+
+def test_a_ca_that_is_only_for_clients_does_not_judge_a_renewal(papers: Papers) -> None:
+    """A single node may have a public certificate, and a private CA for its clients."""
+    papers.ca.write_bytes(ca("other CA").cert)
+    tls = opened(papers, "required")
+    papers.replace(another())
+    tls.poll()
+    tls.poll()
+    assert tls.reloads == 1
+
+
 def test_a_future_certificate_is_loaded_once_valid(
     papers: Papers, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 
 import pytest
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
-from ssgovern.node.membership.degraded import shed_subscribers
+from ssgovern.node.membership.degraded import watch_fitness
+from ssgovern.service.fitness import Fitness
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 
@@ -22,7 +24,7 @@ class Stage:
         self.world = world
         self.lease_until_ms = 0.0
         self.refusal = ""
-        self.stands_back = False
+        self.stands_back = ""
         self.is_unreachable = False
         self.has_joined = True
         self.told: list[str] = []
@@ -30,7 +32,8 @@ class Stage:
         self._process.start()
 
     async def _main(self, runtime: SimRuntime) -> None:
-        await shed_subscribers(self, self._shed, has_joined=lambda: self.has_joined)
+        self.fitness = Fitness(asyncio.get_running_loop().time)
+        await watch_fitness(self, self.fitness, self._shed, has_joined=lambda: self.has_joined)
 
     def _shed(self, error: SsGovernError) -> int:
         self.told.append(error.message)
@@ -70,7 +73,7 @@ def test_a_slow_node_sheds_subscribers_once(stage: Stage) -> None:
     """A node that withdraws because it is slow sheds its subscribers once."""
     stage.lease(60.0)
     stage.run(1.0)
-    stage.lease_until_ms, stage.stands_back = 0.0, True
+    stage.lease_until_ms, stage.stands_back = 0.0, "is slow"
     stage.run(5.0)
     assert stage.told == ["this node is slow: ask another"]
 

@@ -119,7 +119,15 @@ class ProtocolContext:
             # A client reads its own writes only if all its connections reach the same node.
             yield
             return
-        app = ForeignApp(self.name, dialect, self.access, self.audit, self.outside, self.count)
+        app = ForeignApp(
+            self.name,
+            dialect,
+            self.access,
+            self.audit,
+            self.outside,
+            self.count,
+            self.backend.fitness,
+        )
         server = HttpServer(
             app,
             self.backend.runtime.wall_ms,
@@ -173,7 +181,7 @@ class ProtocolContext:
         else:
             listening = await bind()
         served.stop_accepting = listening.close
-        async with served.serving(self.access):
+        async with served.serving(self.access, self.backend.fitness):
             self.loads.connections[self.name] = served.connection_count
             if isinstance(listening, SharedListener):
                 served.start(listening.run())

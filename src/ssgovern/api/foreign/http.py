@@ -24,7 +24,7 @@ from ssgovern import limits
 from ssgovern.api.http.listening import ListenerLeft, Listeners
 from ssgovern.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.api.http.problems import STATUSES
-from ssgovern.api.http.request import TIME_EXTENSION, headers_of
+from ssgovern.api.http.request import OPENED_EXTENSION, TIME_EXTENSION, headers_of
 from ssgovern.errors import (
     InvalidArgumentError,
     PermissionDeniedError,
@@ -34,6 +34,7 @@ from ssgovern.errors import (
 )
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit
+from ssgovern.service.fitness import Dismissals, Fitness
 
 log = logging.getLogger("ssgovern.http")
 
@@ -131,7 +132,7 @@ class Request:
     __slots__ = (
         *("_port", "_receive", "_scope"),
         *("address", "body", "headers", "is_answered", "method", "pairs", "path", "query"),
-        "raw_path",
+        *("is_sent_away", "raw_path"),
     )
 
     def __init__(self, port: ForeignApp, scope: Scope, receive: Receive) -> None:
@@ -149,6 +150,7 @@ class Request:
         self.query: dict[str, str] = {}
         """The first value of each name in the query."""
         self.body = b""
+        self.is_sent_away = False
         self.is_answered = False
         """Whether `answer_together` has responded; if so, the handler's response is dropped."""
 
@@ -164,6 +166,7 @@ class Request:
 
         def check_all() -> None:
             self._port.check_running()
+            self._port.maybe_send_away(self)
             check()
 
         self._port.check_running()
@@ -284,6 +287,11 @@ class Dialect(NamedTuple):
     """Builds an error response, given the status that our own API would use."""
     body_bytes_max: Callable[[str, str], int] = lambda _method, _path: limits.HTTP_BODY_BYTES_MAX
     """Returns the body size limit, given the method and the raw path."""
+    is_poll: Callable[[Request], bool] = lambda _request: False
+    """Whether a request comes from a running client that moves to another node if it fails.
+
+    An unfit node fails one such request of each client. Never include an application's first read.
+    """
 
 
 class ForeignApp:
@@ -297,6 +305,7 @@ class ForeignApp:
         audit: Audit,
         outside: ProxySettings,
         count: Callable[[str], None],
+        fitness: Fitness,
     ) -> None:
         """`count` is called for each response with its status class, such as `2xx`."""
         self._protocol = protocol
@@ -308,6 +317,8 @@ class ForeignApp:
         self.outside = outside
         self.listeners = Listeners()
         access.listeners.append(lambda _changed: self.listeners.recheck())
+        self._dismissals = Dismissals(fitness)
+        fitness.listeners[self.listeners.recheck] = None
 
     def stop(self) -> None:
         """End the waiting requests."""
@@ -318,6 +329,15 @@ class ForeignApp:
         """Raise ShuttingDownError after `stop`."""
         if self._is_stopping:
             raise ShuttingDownError("this node is stopping: ask another")
+
+    def maybe_send_away(self, request: Request) -> None:
+        """Raise UnavailableError if this node is unfit, and the client is due to try another."""
+        fitness = self._dismissals.fitness
+        if fitness.reason and self._dialect.is_poll(request):
+            client = request.address, request.headers.get("user-agent"), request.raw_path
+            if self._dismissals.is_due(client, request._scope["extensions"][OPENED_EXTENSION]):
+                request.is_sent_away = True
+                raise fitness.error()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -337,6 +357,9 @@ class ForeignApp:
             # The outermost handler: a bug fails one request, not the node.
             log.exception("%s: %s %.200s failed", self._protocol, request.method, request.raw_path)
             response = text_response("internal error; see the node's log", 500)
+        if request.is_sent_away:
+            # A load balancer chooses again only for a new connection.
+            response = response._replace(headers={**response.headers, "connection": "close"})
         if not request.is_answered:
             self.count(f"{response.status // 100}xx")
             await _send(send, response)
@@ -354,6 +377,7 @@ class ForeignApp:
             request.pairs = parse_pairs(scope["query_string"])
             request.query = dict(reversed(request.pairs))
         request.body = await _body(receive)
+        self.maybe_send_away(request)
         return await handler(request)
 
     def _check_browser(self, headers: Mapping[str, str]) -> None:

@@ -12,12 +12,16 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
+from functools import partial
+from itertools import islice
 from typing import cast
 
+from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model.hosts import counted_as
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access
+from ssgovern.service.fitness import Dismissals, Fitness
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.overload import OverloadReport, Shortage
 from ssgovern.transport.shares import Shares
@@ -29,6 +33,7 @@ class TcpConnection(asyncio.Protocol, ABC):
     def __init__(self, port: TcpPort) -> None:
         self.port = port
         self.address = "?"
+        self.opened_s = asyncio.get_running_loop().time()
         self.transport: asyncio.Transport | None = None
         """None unless the connection is open."""
 
@@ -50,6 +55,10 @@ class TcpConnection(asyncio.Protocol, ABC):
     @abstractmethod
     def close(self, reason: str = "") -> None:
         """Send the protocol's last message and call `disconnect`. `reason` is for the log."""
+
+    def send_away(self) -> None:
+        """Make the client try another node, because this one is unfit. It may come back."""
+        self.close()
 
     def disconnect(self) -> None:
         """Close the connection, without waiting for a client that does not read."""
@@ -107,15 +116,18 @@ class TcpPort:
         return len(self._connections)
 
     @asynccontextmanager
-    async def serving(self, access: Access) -> AsyncIterator[None]:
+    async def serving(self, access: Access, fitness: Fitness) -> AsyncIterator[None]:
         """Admit connections during the block; then close them and cancel all tasks."""
         access.listeners.append(self._check_rights)
+        send_away = partial(self._send_away, Dismissals(fitness))
+        fitness.listeners[send_away] = None
         async with TaskGroup() as self._tasks:
             try:
                 yield
             finally:
                 self._tasks = None
                 access.listeners.remove(self._check_rights)
+                del fitness.listeners[send_away]
                 for connection in list(self._connections):
                     connection.close()
                 for task in self._running:
@@ -147,6 +159,13 @@ class TcpPort:
         """Forget an admitted connection."""
         del self._connections[connection]
         self._shares.release(counted_as(connection.address))
+
+    def _send_away(self, dismissals: Dismissals) -> None:
+        before_s = dismissals.fitness.now_s() - limits.DISMISSAL_AGE_MS / 1000.0
+        settled = [each for each in self._connections if each.opened_s < before_s]
+        due = (each for each in settled if dismissals.is_due(each.address, each.opened_s))
+        for connection in islice(due, limits.DISMISSALS_PER_CHECK_MAX):
+            connection.send_away()
 
     def _check_rights(self, _changed: object) -> None:
         # The client reconnects and repeats its requests, of which only the permitted ones succeed.

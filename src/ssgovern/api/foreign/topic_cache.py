@@ -23,6 +23,8 @@ from google.protobuf.message import Message
 
 from ssgovern import limits
 from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.api.foreign.own_shards import own_topics
+from ssgovern.api.http.backend import Backend
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.view import DocumentView
 from ssgovern.client.following.watch import Target
@@ -157,8 +159,15 @@ class CachedTopic(Generic[M]):
     """
 
     def __init__(
-        self, target: Target, kind: type[TopicCopy[M]], watches: Watches, clock: ChangeClock
+        self,
+        target: Target,
+        kind: type[TopicCopy[M]],
+        watches: Watches,
+        clock: ChangeClock,
+        node: Backend | None,
     ) -> None:
+        self._node = node
+        self._opened_s = asyncio.get_running_loop().time()
         self.target = target
         self.changed_at = clock.tick()
         """The `ChangeClock` number of the last change, or of the subscription's start."""
@@ -196,13 +205,28 @@ class CachedTopic(Generic[M]):
 
     async def load(self) -> None:
         """Wait for the first complete copy. Raises UnavailableError or the subscription's error."""
-        watch = self.watch
+        watch, node = self.watch, self._node
+        if not watch.is_loaded and node is not None:
+            if not node.fitness.is_alone:
+                await self._settle(self._opened_s + limits.FOREIGN_OWN_SHARDS_AFTER_MS / 1000.0)
+            self._maybe_preload(node)
         if not watch.is_loaded:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(limits.FOREIGN_LOAD_MS / 1000.0):
-                    await watch.settled.wait()
+            await self._settle(asyncio.get_running_loop().time() + limits.FOREIGN_LOAD_MS / 1000.0)
         if watch.error is not None or not watch.is_loaded:
             raise watch.error or UnavailableError(f"no copy of {self.target} is reachable")
+
+    def _maybe_preload(self, node: Backend) -> None:
+        if self.watch.is_loaded or self.watch.error is not None:
+            return
+        if (own := own_topics(node.registry, self.watch.target)) is None:
+            node.fitness.check_not_alone()
+        else:
+            self.watches.preload(self.watch, own)
+
+    async def _settle(self, until_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(until_s):
+                await self.watch.settled.wait()
 
     def copy_of(self, key: ServiceKey) -> TopicCopy[M]:
         """Return the copy of one of the subscribed topics; it is empty if there is none."""
@@ -281,7 +305,10 @@ class TopicCache(Generic[M]):
         kind: type[TopicCopy[M]],
         wall_ms: Callable[[], int],
         followed_max: int = limits.FOREIGN_FOLLOWED_DEFAULT,
+        node: Backend | None = None,
     ) -> None:
+        """The shards of `node` supply a first copy if the cluster does not."""
+        self._node = node
         self.clock = ChangeClock(wall_ms)
         self._cluster_client = cluster_client
         self._kind = kind
@@ -384,7 +411,9 @@ class TopicCache(Generic[M]):
             return found
         else:
             self._drop(found)
-        found = self._topics[target] = CachedTopic(target, self._kind, watches, self.clock)
+        found = self._topics[target] = CachedTopic(
+            target, self._kind, watches, self.clock, self._node
+        )
         self._count(found, 1)
         return found
 

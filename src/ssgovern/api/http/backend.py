@@ -12,6 +12,7 @@ from typing import Any, Protocol
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.health.findings import Health
 from ssgovern.runtime import Runtime
+from ssgovern.service.fitness import Fitness
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
@@ -39,6 +40,10 @@ class Backend(Protocol):
     @property
     def cluster_client(self) -> ClusterClient:
         """The client for all writes and for requests to other nodes."""
+
+    @property
+    def fitness(self) -> Fitness:
+        """Whether the node is fit to serve. Unlike `not_ready`, it ignores a short election."""
 
     def not_ready(self) -> str:
         """Return why this node is not ready for clients, or an empty string if it is ready."""

@@ -37,6 +37,8 @@ JSON_MEDIA_TYPE = "application/json"
 PATCH_MEDIA_TYPE = "application/merge-patch+json"
 EVENTS_MEDIA_TYPE = "text/event-stream"
 _PLAIN_TYPES = (int, float, bool, str)
+OPENED_EXTENSION = "ssgovern.opened"
+"""The scope's extension with the loop time at which the connection was opened."""
 TIME_EXTENSION = "ssgovern.time"
 """The key in `scope["extensions"]` for the function that resets a request's timeout."""
 WHO = "ssgovern.who"

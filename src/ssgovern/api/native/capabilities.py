@@ -93,7 +93,7 @@ class NativeRequest(Generic[R]):
         self.request = request
         self.service: Any = connection.host.services.get(self.capability)
         """The capability's service object on this node."""
-        self.is_node = connection.is_node
+        self.is_node = connection.is_node or connection.host.access.takes_for_node(connection.token)
         """Whether the client is a node that forwards the request of an authenticated caller."""
 
     @property

@@ -1,7 +1,7 @@
 """Serves single items from a node's cache to the clients of other registries.
 
 Reads continue while an item's primary is down. Long and secret contents are not in the cache: they
-are read from the primary.
+are read from the node's own shard, or from the primary if the node lacks them.
 
 Invariants: the caller's right is checked for every item that it opens. A client in a trial's
 audience gets the trial version. If a stored item and a derived (computed) item have the same name,
@@ -117,7 +117,7 @@ class CachedItems:
         version = await self.stored(item, identity) or await _derived_version(item)
         if version is not None and (version.content is None or version.secret):
             items = ItemsFor.client(self._context, caller)
-            return version_from_wire(await items.version(key, version.version, reveal=True))
+            return version_from_wire(await items.whole(key, version.version, version.revision))
         return version
 
     def _drop(self, key: ServiceKey) -> None:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
 from google.protobuf.message import Message
 from starlette.types import Scope
 
+from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.request import WHO, note_changed
@@ -35,11 +36,12 @@ from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.operating.subscribers import ServiceSubscribers
 from ssgovern.client.registry import Registry
-from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.service.access import INTERNAL, Access, Principal, person_of
 from ssgovern.service.audit import Changed
+from ssgovern.service.fitness import Fitness
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
@@ -86,6 +88,8 @@ class ItemsFor:
     """Audits an action."""
     _on_written: Callable[[ServiceKey, int], None] | None = None
     _to_read: str = READ
+    _fitness: Fitness | None = None
+    """Set for the clients of other registries, which do not wait for a primary as the SDK does."""
 
     @classmethod
     def request(cls, port: HttpPort, scope: Scope, *, with_changes: bool = True) -> ItemsFor:
@@ -108,7 +112,15 @@ class ItemsFor:
             context.audit.note(*caller, context.name, action, str(key), changes=changes)
 
         on_written = context.item_cache.note_write
-        return cls(context.backend, context.access, caller.principal, note, on_written)
+        return cls(
+            context.backend,
+            context.access,
+            caller.principal,
+            note,
+            on_written,
+            READ,
+            context.backend.fitness,
+        )
 
     def reading_with(self, action: str) -> ItemsFor:
         """Read with another right than `config-read`, such as a publisher's look at an item."""
@@ -146,6 +158,13 @@ class ItemsFor:
         """Raise unless the caller may read a secret item's content, and audit that it does."""
         if self._access is not None:
             self.check(READ_SECRET, key)
+            if self._fitness is not None and self._access.enforced:
+                most_s = self._backend.services[CONFIG].secrets_unfit_s
+                if self._fitness.unfit_s > most_s:
+                    raise UnavailableError(
+                        f"this node may have missed revoked rights for over {most_s} s"
+                        " (config.secrets_unfit_s), so it serves no secrets: ask another"
+                    )
             self._note("read-secret", key, ())
 
     def restrict(self, request: _Listing) -> None:
@@ -175,12 +194,31 @@ class ItemsFor:
         response = await self._ask(self._to_read, key, "read", request, pb.ReadConfigResponse)
         for each in response.versions:
             if each.secret and reveal and not (each.deleted or before):
-                self.check(READ_SECRET, key)
-                self._keys.open(topic_of(CONFIG, key), each)
-                self.admit_to_secret(key)
+                self._reveal(key, each)
             elif each.secret:
                 each.CopyFrom(without_content(each))
         return response
+
+    def _reveal(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
+        self.check(READ_SECRET, key)
+        self._keys.open(topic_of(CONFIG, key), version)
+        if len(version.content) != version.size_bytes:
+            raise UnavailableError(
+                f"the primary withheld the content of {key.service} from this node: give all nodes"
+                " the same cluster.secret"
+            )
+        self.admit_to_secret(key)
+
+    async def whole(self, key: ServiceKey, number: int, revision: int) -> pb.ConfigVersion:
+        """Return a pushed version with its long or secret content, from this node if it has it."""
+        self.check_read(key)
+        service = self._backend.services[CONFIG]
+        own: pb.ConfigVersion | None = service.own_version(topic_of(CONFIG, key), number, revision)
+        if own is None:
+            return await self.version(key, number, reveal=True)
+        if own.secret:
+            self._reveal(key, own)
+        return own
 
     async def version(
         self, key: ServiceKey, number: int = 0, *, reveal: bool = False
@@ -217,7 +255,7 @@ class ItemsFor:
             request.shards = shards
             return request_to(CONFIG, operation, request)
 
-        asking = Primaries(self._backend.cluster_client, MessageType.CAPABILITY, answer)
+        asking = Primaries(self._cluster, MessageType.CAPABILITY, answer)
         return await asking.pages(of_shards)
 
     async def configuration(self, namespace: str) -> Configuration:
@@ -225,9 +263,7 @@ class ItemsFor:
 
         It can list, read, check and publish items, and list their followers.
         """
-        return Configuration(
-            _CallerClient(self, await self._backend.cluster_client.registry(namespace))
-        )
+        return Configuration(_CallerClient(self, await self._cluster.registry(namespace)))
 
     # --- changing --------------------------------------------------------------------------
 
@@ -379,6 +415,12 @@ class ItemsFor:
     # --- the node --------------------------------------------------------------------------
 
     @property
+    def _cluster(self) -> ClusterClient:
+        if self._fitness is not None:
+            self._fitness.check_not_alone()
+        return self._backend.cluster_client
+
+    @property
     def _author(self) -> str:
         return "" if self._principal is None else self._principal.name
 
@@ -393,7 +435,7 @@ class ItemsFor:
         return keys
 
     async def _raw(self, namespace: str) -> Configuration:
-        return (await self._backend.cluster_client.registry(namespace)).configuration
+        return (await self._cluster.registry(namespace)).configuration
 
     async def _ask(
         self,
@@ -406,7 +448,7 @@ class ItemsFor:
         repeatable: bool = True,
     ) -> M:
         self.check(right, key)
-        return await self._backend.cluster_client.call(
+        return await self._cluster.call(
             MessageType.CAPABILITY,
             request_to(CONFIG, operation, request),
             answer,

@@ -31,6 +31,7 @@ async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> Asyn
 
     service.is_protected = is_protected
     service.versions_kept = settings.versions_kept
+    service.secrets_unfit_s = settings.secrets_unfit_s
     if settings.days_kept:
         service.kept_after_ms = lambda: runtime.wall_ms() - settings.days_kept * _DAY_MS
     service.keys = Keys(settings.keys, settings.keys_file, runtime.random_bytes)

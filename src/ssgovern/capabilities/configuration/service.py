@@ -100,6 +100,8 @@ class ConfigService:
         self._registry = registry
         self.group_schemas = GroupSchemas(registry)
         self.keys = Keys()
+        self.secrets_unfit_s = 0
+        """How long the ports of an unfit node go on serving secrets."""
         self.releases = ReleaseSteps(registry, self._propose)
         self.is_protected: Callable[[ServiceKey], bool] = lambda _: False
         """Whether publishing an item requires a second person's approval."""
@@ -388,6 +390,12 @@ class ConfigService:
             )
         response.versions.append(version)
         return response
+
+    def own_version(self, topic: ServiceKey, number: int, revision: int) -> pb.ConfigVersion | None:
+        """Return a version if this node has it. A version never changes, so any copy will do."""
+        item = self._items(shard_of(*topic)).get(topic)
+        version = None if item is None else item.decoded(number)
+        return version if version is not None and version.revision == revision else None
 
     def groups(self, namespace: str, reach: Reach | None) -> list[str]:
         """Return the groups of a namespace that have a visible item on this node.

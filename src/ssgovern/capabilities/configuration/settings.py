@@ -36,6 +36,15 @@ class ConfigurationSettings(Section):
             description="also keep versions from the last N days, up to 1000 versions; 0: off",
         ),
     ] = 0
+    secrets_unfit_s: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=30 * 86_400,
+            description="how long a node that is cut off, and so misses revoked rights, goes on"
+            " serving secret items to the clients of other registries",
+        ),
+    ] = 3_600
     # This field is excluded from dumps and reprs, like `cluster.secret`.
     keys: Annotated[
         str,

@@ -54,7 +54,7 @@ async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
     for part in _UNSUPPORTED:
         router.add("GET PUT POST DELETE", f"v1/{part}/{{rest...}}", partial(_unsupported, part))
     context.start(store.free_abandoned(), "consul-locks")
-    dialect = Dialect(router, partial(_rejection, router), _body_bytes_max)
+    dialect = Dialect(router, partial(_rejection, router), _body_bytes_max, _is_poll)
     async with context.serving_http(settings.host, settings.port, dialect):
         yield
 
@@ -100,6 +100,11 @@ def _rejection(
     # Use 500 for every failure of the cluster, as Consul does, because its clients retry that
     # status.
     return text_response(error.message, 500 if status > 500 or status == 421 else status)
+
+
+def _is_poll(request: Request) -> bool:
+    # A lock's holder gives it up if its `consistent` query of the key fails.
+    return request.query.get("index", "0") not in ("", "0") and "consistent" not in request.query
 
 
 def _body_bytes_max(_method: str, path: str) -> int:

@@ -183,10 +183,7 @@ class KeyStore:
         return _stored(key, pushed, pushed.version)
 
     async def read_stale(self, prefix: str) -> list[StoredKey]:
-        """Read the keys with a prefix from this node's local copy, which may be out of date.
-
-        Long and secret values are not in that copy, so they are fetched from their primaries.
-        """
+        """Read the keys with a prefix from this node's local copy, which may be out of date."""
         pushed = {key: each for key, each in self.copy.versions.items() if key.startswith(prefix)}
         _check_size(prefix, sum(each.size_bytes for each in pushed.values()))
         found = [await self.read_copied(key) for key in sorted(pushed)]
@@ -195,8 +192,17 @@ class KeyStore:
     async def read_copied(self, key: str) -> StoredKey:
         """Read a key from this node's local copy if its value is there, else from its primary."""
         pushed = self.copy.versions.get(key)
-        if pushed is None or pushed.content_elsewhere:
-            return await self.read(key)
+        if pushed is None:
+            is_alone = self._context.backend.fitness.is_alone
+            return StoredKey(key, KeyState()) if is_alone else await self.read(key)
+        if pushed.content_elsewhere:
+            try:
+                pushed = await self._as_node.whole(
+                    self.item_of(key), pushed.version, pushed.revision
+                )
+            except NotFoundError:
+                # That version has been dropped since.
+                return await self.read(key)
         return _stored(key, pushed, pushed.version)
 
     # --- writing ---------------------------------------------------------------------------

@@ -40,11 +40,11 @@ class _Queries:
         self._resolver = resolver
         self._waiting: asyncio.Queue[tuple[DnsQuery, bool, _Send]] = asyncio.Queue(_WAITING_MAX)
 
-    def on_packet(self, packet: bytes, send: _Send, *, over_tcp: bool) -> None:
+    def on_packet(self, packet: bytes, send: _Send, address: str, *, over_tcp: bool) -> None:
         query = read_query(packet)
         if query is None:
             return
-        found = self._resolver.answer_now(query, over_tcp=over_tcp)
+        found = self._resolver.answer_now(query, over_tcp=over_tcp, address=address)
         if found is not None:
             send(found)
         elif self._waiting.full():
@@ -74,7 +74,7 @@ class _Datagrams(asyncio.DatagramProtocol):
             if not transport.is_closing() and transport.get_write_buffer_size() < _UNSENT_BYTES_MAX:
                 transport.sendto(response, addr)
 
-        self._queries.on_packet(data, send, over_tcp=False)
+        self._queries.on_packet(data, send, addr[0], over_tcp=False)
 
 
 class _DnsConnection(asyncio.Protocol):
@@ -106,7 +106,8 @@ class _DnsConnection(asyncio.Protocol):
             del received[:end]
             self._all[self] = asyncio.get_running_loop().time()
             self._all.move_to_end(self)
-            self._queries.on_packet(packet, self._send, over_tcp=True)
+            address = (self._transport.get_extra_info("peername") or ("?",))[0]
+            self._queries.on_packet(packet, self._send, address, over_tcp=True)
 
     def _send(self, response: bytes) -> None:
         if self._transport.is_closing():

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.own_shards import service_names
 from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.dns import messages
 from ssgovern.capabilities.dns.messages import THE_QUESTION, DnsQuery, Rcode
@@ -30,7 +31,7 @@ from ssgovern.capabilities.dns.records import (
 )
 from ssgovern.capabilities.dns.settings import DnsSettings
 from ssgovern.errors import InvalidArgumentError, SsGovernError, UnauthenticatedError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.wire.pb import model_pb2
 
 _SERVED = (messages.A, messages.AAAA, messages.SRV, messages.ANY)
@@ -86,7 +87,7 @@ class Resolver:
         self._groups: dict[tuple[str, str], _Group] = {}
         self._listings: dict[str, _Listing] = {}
 
-    def answer_now(self, query: DnsQuery, *, over_tcp: bool) -> bytes | None:
+    def answer_now(self, query: DnsQuery, *, over_tcp: bool, address: str = "?") -> bytes | None:
         """Return the response, or None if the caller must use `answer_later`."""
         if query.fault:
             return self.failure(query, query.fault, over_tcp=over_tcp)
@@ -98,6 +99,7 @@ class Resolver:
         try:
             principal = self._context.callers.by_token("", "").principal
         except UnauthenticatedError:
+            self._context.audit.refused.note("dns", address, "dns.anonymous_roles is not set")
             return self.failure(query, Rcode.REFUSED, over_tcp=over_tcp)
         group = self._groups.get(self._place_of(name))
         if group is None or group.followed.watch.error is not None:
@@ -172,11 +174,11 @@ class Resolver:
         loop = asyncio.get_running_loop()
         listing = self._listings.get(namespace)
         if listing is None or listing.until_s < loop.time():
-            registry = await self._context.backend.cluster_client.registry(namespace)
-            services = await registry.services(timeout=limits.FOREIGN_LOAD_MS / 1000.0)
+            check_name("namespace", namespace)
+            keys = await service_names(self._context.backend, namespace, "", limits.FOREIGN_LOAD_MS)
             if len(self._listings) >= _LISTINGS_MAX:
                 self._listings.clear()
-            groups = {each.key.group.lower(): each.key.group for each in services}
+            groups = {key.group.lower(): key.group for key in keys}
             listing = self._listings[namespace] = _Listing(loop.time() + _LISTING_S, groups)
         return listing.groups.get(folded)
 

@@ -102,7 +102,7 @@ class EurekaRoutes:
         ):
             for base in _BASES:
                 router.add(method, f"{base}/{path}", partial(self._authenticated, handle))
-        return Dialect(router, self._rejection, _body_bytes_max)
+        return Dialect(router, self._rejection, _body_bytes_max, _is_poll)
 
     async def _authenticated(
         self, handle: Callable[[_Call], Awaitable[Response]], request: Request
@@ -290,6 +290,12 @@ class EurekaRoutes:
         if not found:
             raise NotFoundError("no such instance")
         return Response(200, render_instance(found[0], call.form), call.form.value)
+
+
+def _is_poll(request: Request) -> bool:
+    path = request.raw_path.rstrip("/")
+    is_renewal = request.method == "PUT" and not path.endswith(("/status", "/metadata"))
+    return is_renewal or path.endswith("/apps/delta")
 
 
 def _body_bytes_max(method: str, _path: str) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.nacos.refusals import ALL_REFUSED, REMEDY
+from ssgovern.capabilities.nacos.refusals import REMEDY
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
 from ssgovern.health.findings import Finding
@@ -14,12 +14,9 @@ _NAMED_MAX = 10
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     """Name the refused readers of rules. This is only advice, because anybody can cause it."""
-    for registry in visit.namespaces:
-        if refused := (await registry.configuration.followers(ALL_REFUSED)).subscribers:
-            named = sorted(
-                {f"{e.client_name} at {e.address}, {e.warning}: {e.rejection}" for e in refused}
-            )
-            readers = counted(len(refused), "reader")
-            problem = f"the Nacos port refuses {readers} of the rules in {registry.namespace}"
-            detail = "; ".join(named[:_NAMED_MAX])
-            yield Finding("rule-reader-refused", "advice", problem, f"{REMEDY}.", detail)
+    refused = [e for facts in visit.facts.values() for e in facts.refused_clients if e.rules_item]
+    if named := sorted({f"{e.name} at {e.address}, {e.rules_item}: {e.reason}" for e in refused}):
+        problem = f"the Nacos port refuses {counted(len(named), 'reader')} of rules"
+        yield Finding(
+            "rule-reader-refused", "advice", problem, f"{REMEDY}.", "; ".join(named[:_NAMED_MAX])
+        )

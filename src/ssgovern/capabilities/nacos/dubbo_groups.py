@@ -9,7 +9,8 @@ import asyncio
 from contextlib import suppress
 
 from ssgovern.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX, DubboInterfaces
-from ssgovern.api.foreign.topic_cache import CacheFullError, ServiceCache, TopicCopy
+from ssgovern.api.foreign.topic_cache import ServiceCache, TopicCopy
+from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
 from ssgovern.wire.pb import model_pb2
 
@@ -36,14 +37,14 @@ class DubboGroups:
                 if not (each[0].topic.watch.is_loaded and each[0].close_if_idle())
             }
         # The cache logs that it is full.
-        with suppress(CacheFullError, TimeoutError):
+        with suppress(SsGovernError, TimeoutError):
             topic = await self._cache.open(group)
             if group not in self._groups or self._groups[group][0].topic is not topic:
                 interfaces = DubboInterfaces(topic, lambda key, _: self._cache.render_again(key))
                 self._groups[group] = interfaces, asyncio.get_running_loop().time() + _LOAD_S
             if not topic.watch.is_loaded:
                 async with asyncio.timeout_at(self._groups[group][1]):
-                    await topic.watch.settled.wait()
+                    await topic.load()
 
     def shown(self, copy: TopicCopy[model_pb2.Instance]) -> list[model_pb2.Instance]:
         """Return a service's instances as its callers must see them. Await `follow` first."""

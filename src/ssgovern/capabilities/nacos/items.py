@@ -181,9 +181,10 @@ class NacosItems:
         if cache_key not in item.rendered:
             async with item.fetching:
                 if cache_key not in item.rendered:
-                    if version.content is None:
-                        version = await self.read(caller, item.key, version.version)
-                    item.rendered[cache_key] = md5_of(version.content or b"")
+                    if (content := version.content) is None:
+                        at = version.version, version.revision
+                        content = (await self._for(caller).whole(item.key, *at)).content
+                    item.rendered[cache_key] = md5_of(content)
         md5: str = item.rendered[cache_key]
         return md5
 

@@ -18,13 +18,13 @@ from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
 from ssgovern.api.foreign.http import json_bytes
 from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.api.foreign.own_shards import service_names
 from ssgovern.api.foreign.topic_cache import TopicCopy
 from ssgovern.capabilities.nacos import document, service_settings
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.dubbo_groups import DubboGroups
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey, our_group
-from ssgovern.client.operating.listing import list_services
 from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, UnsupportedTypeError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.instance import instance_id
@@ -171,9 +171,8 @@ class Naming:
         """Return the services that the caller may read; with an empty group, of all groups."""
         reach = self._context.access.reach(caller.principal, "read")
         check_name("namespace", namespace)
-        session = await self._context.backend.cluster_client.session()
-        found = await list_services(session, namespace, group, "", limits.HTTP_FORWARD_MS / 1000.0)
-        return [each.key for each in found if reach is None or reach.matches(each.key)]
+        keys = await service_names(self._context.backend, namespace, group, limits.HTTP_FORWARD_MS)
+        return [key for key in keys if reach is None or reach.matches(key)]
 
     async def instances_at(
         self, caller: Caller, action: str, key: ServiceKey, address: tuple[str, int]

@@ -34,6 +34,7 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
             return grpc.subscriptions.subscribers(service)
         return chain(parts.items.followers.rows(item), parts.items.refused.rows(item))
 
+    context.audit.refused.sources.append(parts.items.refused.facts)
     context.item_followers = followers
     context.service_subscribers = grpc.subscriptions.subscribers
     async with (

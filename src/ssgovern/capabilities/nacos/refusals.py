@@ -16,17 +16,13 @@ from ssgovern import limits as node_limits
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.followers import ListeningClient
 from ssgovern.errors import SsGovernError, UnauthenticatedError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model import ServiceKey
 from ssgovern.model.session import SESSION_ID_BYTES
 from ssgovern.wire.pb import applied_pb2
+from ssgovern.wire.pb.health_pb2 import RefusedClient
 
 _logger = logging.getLogger("ssgovern.nacos")
 
-ALL_REFUSED = "ssg-refused-readers"
-"""The followers of this item in the default group are all refused readers of its namespace.
-
-The `warning` of each names the item that it wanted.
-"""
 REMEDY = (
     "give the client a login with the right config-read on the item; each data source of Sentinel "
     "needs its own username and password"
@@ -78,21 +74,29 @@ class RefusedReaders:
         for each in [each for each in self._refusals if each[0] == client.id]:
             del self._refusals[each]
 
-    def rows(self, wanted: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
-        """Yield the refused readers of an item, or of a whole namespace for `ALL_REFUSED`."""
-        now_s, wants_all = (
-            asyncio.get_running_loop().time(),
-            wanted[1:] == (DEFAULT_GROUP, ALL_REFUSED),
-        )
+    def facts(self) -> Iterator[RefusedClient]:
+        """Yield all refused readers, for `doctor`."""
+        now_s = asyncio.get_running_loop().time()
         for (_, item), (client, reason, until_s) in self._refusals.items():
-            is_wanted = item.namespace == wanted.namespace if wants_all else item == wanted
-            if is_wanted and now_s < until_s:
+            if now_s < until_s:
+                yield RefusedClient(
+                    port="nacos",
+                    address=client.address,
+                    name=client.name,
+                    reason=reason,
+                    rules_item=str(item),
+                )
+
+    def rows(self, wanted: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
+        """Yield the refused readers of an item."""
+        now_s = asyncio.get_running_loop().time()
+        for (_, item), (client, reason, until_s) in self._refusals.items():
+            if item == wanted and now_s < until_s:
                 row_id = hashlib.sha256(client.id + str(item).encode()).digest()
                 yield applied_pb2.ServiceSubscriber(
                     session_id=row_id[:SESSION_ID_BYTES],
                     client_name=client.name,
                     address=client.address,
                     rejection=f"refused: {reason}"[: node_limits.REJECTION_CHARS_MAX],
-                    warning=f"{item.group}/{item.service}" if wants_all else "",
                     port="nacos",
                 )

@@ -16,6 +16,7 @@ from ssgovern.capabilities.polling.stand_in import StandIn
 from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnavailableError
 from ssgovern.model import check_name, valid_key
+from ssgovern.service.fitness import Dismissals
 
 
 async def follow(context: ApiContext, request: ApiRequest) -> Answer:
@@ -29,9 +30,12 @@ async def follow(context: ApiContext, request: ApiRequest) -> Answer:
     wait_s = seconds_of(query.wait or "0")
     request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
     service: PollingService = context.backend.services["polling"]
-    if why := context.backend.not_ready():
-        # A node that is cut off would keep its programs on old lists.
+    fitness = context.backend.fitness
+    dismissals = service.dismissals = service.dismissals or Dismissals(fitness)
+    if not fitness.sends_away and (why := context.backend.not_ready()):
         raise UnavailableError(f"this node is not ready: {why}")
+    if dismissals.is_due(key):
+        raise fitness.error()
 
     def refusals() -> dict[int, bodies.FollowedService]:
         return {

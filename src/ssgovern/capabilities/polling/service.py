@@ -10,6 +10,7 @@ from ssgovern import limits
 from ssgovern.errors import UnavailableError
 from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.fitness import Dismissals
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 
@@ -30,6 +31,7 @@ class PollingService:
     """Starts a stand-in for each polling program, and bounds their number."""
 
     def __init__(self, _registry: RegistryService) -> None:
+        self.dismissals: Dismissals | None = None
         self.stand_ins: dict[PollerKey, StandIn] = {}
         self.start: Callable[[Coroutine[None, None, None]], object] | None = None
         """Runs a task for as long as the node serves."""

@@ -64,6 +64,7 @@ class SeataServer:
 
     def log_refusal(self, address: str, reason: str) -> None:
         """Log a reason, which the protocol often cannot carry, once for each client."""
+        self.context.audit.refused.note(self.context.name, address, reason)
         if (address, reason) not in self._logged:
             if len(self._logged) >= limits.REFUSALS_REMEMBERED_MAX:
                 self._logged.clear()
@@ -95,6 +96,9 @@ class SeataConnection(TcpConnection):
         self._server.connections[self] = None
         if not self._server.settings.allows(self.address):
             self.close("its address is not in seata.allowed_networks")
+
+    def send_away(self) -> None:
+        """Do nothing: a client keeps a connection to every node that it knows, and would return."""
 
     def on_closed(self) -> None:
         del self._server.connections[self]

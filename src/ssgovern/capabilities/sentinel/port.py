@@ -57,6 +57,7 @@ class HeartbeatDoor:
         self, context: ProtocolContext, settings: SentinelSettings, reader: FigureReader
     ) -> None:
         self._backend, self._namespaces, self._reader = context.backend, settings.namespaces, reader
+        self._refused = context.audit.refused
         self._networks = [ip_network(each) for each in settings.allowed_networks.split(",") if each]
 
     async def answer(self, request: Request) -> Response:
@@ -68,6 +69,7 @@ class HeartbeatDoor:
             fields = request.query | dict(parse_pairs(request.body))
             self._reader.on_heartbeat(await self._admitted(str(source), fields))
         except SsGovernError as error:
+            self._refused.note("sentinel", request.address, error.message)
             self._reader.warn(f"a heartbeat of Sentinel from {source} is rejected: {error.message}")
             return text_response(error.message, STATUSES[error.code])
         return _ACCEPTED

@@ -55,6 +55,8 @@ class ZooKeeperServer:
         self.tree = Tree(context, layout, folders, ItemNodes(context))
         self.connections: dict[ZooKeeperConnection, None] = {}
         self.by_session: dict[int, ZooKeeperConnection] = {}
+        self.sent_away: dict[int, float] = {}
+        """When this node sent away each session without instances, while it was unfit."""
         self._logged: set[tuple[str, str]] = set()
 
     async def close_silent(self) -> None:
@@ -63,11 +65,14 @@ class ZooKeeperServer:
             # Counting ticks instead of time keeps a stall of this node from ending sessions.
             await asyncio.sleep(limits.TICK_MS / 1000.0)
             is_ready = not self.context.backend.not_ready()
+            before_s = asyncio.get_running_loop().time() - limits.TIMEOUT_MS_MAX / 1000.0
+            self.sent_away = {id_: at_s for id_, at_s in self.sent_away.items() if at_s > before_s}
             for connection in list(self.connections):
                 connection.on_tick(is_node_ready=is_ready)
 
     def log_refusal(self, address: str, path: str, reason: str) -> None:
         """Log why a request failed, once for each client and reason."""
+        self.context.audit.refused.note(self.context.name, address, reason)
         if (address, reason) in self._logged:
             return
         if len(self._logged) >= limits.REFUSALS_REMEMBERED_MAX:
@@ -131,6 +136,11 @@ class ZooKeeperConnection(TcpConnection):
             level = logging.DEBUG if self._session is None else logging.INFO
             _logger.log(level, "closed the ZooKeeper client %s: %s", self.address, reason)
         self.disconnect()
+
+    def send_away(self) -> None:
+        if self._session is not None and not self._session.has_instances:
+            self._server.sent_away[self._session.id] = asyncio.get_running_loop().time()
+        self.leave("")
 
     def data_received(self, data: bytes) -> None:
         if self.transport is None:
@@ -230,8 +240,7 @@ class ZooKeeperConnection(TcpConnection):
             self._context, password, timeout_ms, self.address, self.leave, self._start
         )
         if hello.session_id and not (
-            hello.session_id == session_id_of(password)
-            and await session.resume(server.tree.folders)
+            hello.session_id == session_id_of(password) and await self._resume(session)
         ):
             self._context.count("expired")
             self._send(wire.EXPIRED)
@@ -245,6 +254,14 @@ class ZooKeeperConnection(TcpConnection):
         self._session = session
         self._requests = TreeRequests(server.tree, session, self._watcher, self.leave)
         self._send(wire.accepted(timeout_ms, session.id, password))
+
+    async def _resume(self, session: ClientSession) -> bool:
+        fitness = self._context.backend.fitness
+        if fitness.is_alone and session.id in self._server.sent_away:
+            # A reader that has found no better node must be able to go on without a majority.
+            return True
+        fitness.check_not_alone()
+        return await session.resume(self._server.tree.folders)
 
     async def _serve(
         self, session: ClientSession, requests: TreeRequests, reader: RecordReader

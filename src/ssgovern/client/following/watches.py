@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Container, Iterable, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
 from ssgovern.client.connecting.shard_map import ClientMap
@@ -207,6 +207,24 @@ class Watches:
         entry = self._entries.get(topic)
         if entry is not None and entry.view.complete(received, whole) and self.cache is not None:
             self.cache.mark(entry.view, self._cluster_id)
+
+    def preload(
+        self, watch: Watch[Any], lists: Mapping[ServiceKey, raw_pb2.RawGetResponse]
+    ) -> None:
+        """Give a watch all its first lists from another source. It is stale until it has feeds."""
+        for key, found in lists.items():
+            entry = self._entry(key)
+            if not entry.view.loaded:
+                documents = entry.view.read(found.instances, found.service_revision)
+                change = entry.view.on_snapshot(LogPosition(found.epoch, found.revision), documents)
+                if change is not None:
+                    for reader in [reader for each in entry.watches for reader in each.readers]:
+                        reader.on_change(change)
+        watch.was_whole = True
+        # A feed that was requested earlier would not report that one of these lists is now empty.
+        for feed in watch.feeds() if isinstance(watch.target, Pattern) else ():
+            feed.stop()
+            feed.feeder.ask(feed)
 
     def report_again(self, topic: ServiceKey) -> None:
         """Tell the nodes again which version of a topic this client uses, because a reader has

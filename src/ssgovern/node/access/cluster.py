@@ -82,6 +82,7 @@ def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> Non
     secrets.on_change = on_change
     access.describe_secrets = describe
     assert access.nodes is not None, "`open_access` gives them to every node"
+    access.nodes.are_unprovable = not secrets.accepted
     access.nodes.accepts_older = lambda: me.accepts_older
 
 

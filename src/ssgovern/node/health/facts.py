@@ -18,6 +18,7 @@ from ssgovern.node.health.redaction import scrubbed, settings_of
 from ssgovern.node.membership import identity
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.membership.cluster_secrets import is_weak
+from ssgovern.node.membership.degraded import SLOW
 from ssgovern.runtime.file_reader import in_thread
 from ssgovern.wire.pb import health_pb2 as pb
 from ssgovern.wire.pb import native_pb2
@@ -75,7 +76,7 @@ class OwnFacts:
             descriptors_max=self.descriptors.most,
             descriptors_open=machine.descriptors_open(len(self.server)),
             expired_tokens=self.server.access.uses.refusals,
-            slow=self.cluster is not None and self.cluster.member.stands_back,
+            slow=self.cluster is not None and self.cluster.member.stands_back == SLOW,
         )
         facts.status.details.ClearField("periods")
         machine.add_disk(facts, self.config.data_dir, identity.FILE)
@@ -86,6 +87,8 @@ class OwnFacts:
             add(self.server.services[capability.name], facts)
         if is_thorough:
             facts.machine.CopyFrom(await self._machine(settings))
+            refused = self.server.audit.refused.facts(with_texts=depth < pb.HEALTH_BUNDLE)
+            facts.refused_clients.extend(refused)
         if depth >= pb.HEALTH_BUNDLE:
             facts.metrics = self.process.metrics()
             facts.warnings.extend(self.process.warnings)

@@ -14,12 +14,12 @@ from functools import partial
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.operating.administration import status_from_wire
-from ssgovern.client.operating.all_nodes import ask_nodes
+from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.health.backups import backup_age
 from ssgovern.health.findings import Finding, Health, found, to_wire
-from ssgovern.health.nodes import Facts, check_nodes, facts_of, versions_of
+from ssgovern.health.nodes import Facts, check_nodes, check_withdrawn, facts_of, versions_of
 from ssgovern.health.placement import health_of
 from ssgovern.model import NodeId
 from ssgovern.node.health.facts import OwnFacts
@@ -116,7 +116,14 @@ class HealthMonitor:
             else each
             for node, each in answers.items()
         ]
-        return reports, list(check_nodes(reports, [n for n in self._live()[1] if n in before]))
+        findings = list(check_nodes(reports, [n for n in self._live()[1] if n in before]))
+        # A node that has given up its roles is not live, and only that node knows why.
+        links = (link for each in reports if each.node_id == me for link in each.facts.links)
+        away = [NodeId(e.node_id) for e in links if not e.failure and e.node_id not in before]
+        cluster, ask = self._own.cluster, partial(self._report, pb.HealthRequest(), me)
+        running = [node for node in away if cluster is not None and cluster.links.is_open(node)]
+        withdrawn, _ = split_errors(await ask_nodes(running, ask))
+        return reports, [*findings, *check_withdrawn(list(withdrawn.values()))]
 
     def _live(self) -> tuple[int, list[int]]:
         status = self._status(native_pb2.ClusterStatusRequest())

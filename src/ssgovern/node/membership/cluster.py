@@ -38,8 +38,9 @@ from ssgovern.node.config.topology import Address
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets
 from ssgovern.node.membership.data_loss import DataLoss
-from ssgovern.node.membership.degraded import SlowNodeMonitor, shed_subscribers
+from ssgovern.node.membership.degraded import CHECK_INTERVAL_S, SlowNodeMonitor, watch_fitness
 from ssgovern.node.membership.hand_over import ShutdownHandOver
+from ssgovern.node.membership.handicaps import Handicaps
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.membership.member_driver import MemberDriver
 from ssgovern.node.membership.metadata import MetadataChange
@@ -53,6 +54,7 @@ from ssgovern.node.space import when_it_fits
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access
+from ssgovern.service.fitness import Fitness
 from ssgovern.transport.handshake import PeerHello, PeerIdentity
 from ssgovern.transport.links import PeerLinks
 from ssgovern.transport.refusals import Refusals
@@ -77,6 +79,7 @@ class ClusterMembership:
         log_driver: LogDriver,
         *,
         access: Access,
+        fitness: Fitness,
         brought: AccessState,
         secrets: ClusterSecrets,
         tls: NodeTls | None,
@@ -97,6 +100,7 @@ class ClusterMembership:
         self._shards = shards
         self._log_driver = log_driver
         self._access = access
+        self._fitness = fitness
         self._brought = brought
         self._secrets = secrets
         self._open_disk = open_disk
@@ -143,6 +147,9 @@ class ClusterMembership:
         self.acceptor = PeerAcceptor(self._me, self._runtime, self)
         self.refused_registrations = Refusals(self._runtime.wall_ms)
         self.member = self._member_driver()
+        self._handicaps = Handicaps(
+            self.metadata, self.links, log_driver, lambda: tls is not None and tls.has_expired
+        )
         self._witness = Witness(identity.node_id, self.metadata, self.links)
         self._reach = ReachMonitor(
             identity.node_id,
@@ -278,15 +285,31 @@ class ClusterMembership:
             tasks += self.candidate.start(group)
         tasks.append(group.create_task(self.member.run(), name="member"))
         monitor = SlowNodeMonitor(
-            self.identity.node_id, self.metadata, self.member, lambda: self._log_driver.busy_since
+            self.identity.node_id,
+            self.metadata,
+            self.member,
+            lambda: self._log_driver.busy_since,
+            self._handicaps.check,
         )
         monitoring = monitor.run(lambda: self.candidate)
         tasks.append(group.create_task(monitoring, name="pace"))
         tasks.append(group.create_task(self._reach.run(lambda: self.candidate), name="reach"))
-        shedding = shed_subscribers(
-            self.member, self._server.send_away, has_joined=self._joined.is_set
+        shedding = watch_fitness(
+            self.member, self._fitness, self._server.send_away, has_joined=self._joined.is_set
         )
         tasks.append(group.create_task(shedding, name="lease"))
+        if self._config.protocols:
+            tasks.append(group.create_task(self._watch_majority(), name="majority"))
+
+    async def _watch_majority(self) -> None:
+        """While the node is unfit, find out whether its ports can still pass requests on."""
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            if self._fitness.reason:
+                voters = [each.id for each in self.metadata.state.sorted_nodes() if each.candidate]
+                reached = {self.identity.node_id, *await self._witness.reached(voters)}
+                is_minority = 2 * len(reached.intersection(voters)) <= len(voters)
+                self._fitness.is_alone = is_minority and bool(self._fitness.reason)
 
     async def leave(self) -> None:
         self._shards.stopping = True
@@ -491,7 +514,7 @@ class ClusterMembership:
         if missing := self.waiting_for():
             return f"waiting for {missing}"
         if self.member.stands_back:
-            return "slow: others do its work"
+            return f"{self.member.stands_back.removeprefix('is ')}: others do its work"
         if self.member.is_unreachable:
             return "unreachable: most other nodes cannot reach it; check the firewall and the MTU"
         if not self.member.session:

@@ -1,17 +1,17 @@
-"""Moves roles and subscribers away from a node that is slow or partitioned.
+"""Moves roles and subscribers away from a node that is unfit to serve.
 
 A write waits for all in-sync copies. A disk that takes seconds per write, or a machine that stalls
 every few seconds, would slow the whole cluster without ever being fenced. Such a node ends its
 session as if it were stopping. It keeps replicating without being in the in-sync sets, so it can
 still measure its speed by its disk writes. It registers again when it has recovered, or when the
-cluster needs it.
+cluster needs it. A full disk and an expired certificate have the same effect.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 from ssgovern import limits
@@ -22,9 +22,11 @@ from ssgovern.node.candidate.candidate import Candidate
 from ssgovern.node.membership.hand_over import hand_over_controller
 from ssgovern.node.membership.member_driver import MemberDriver
 from ssgovern.node.membership.metadata import Metadata
+from ssgovern.service.fitness import Fitness
 
 log = logging.getLogger("ssgovern.node")
 
+SLOW: Final = "is slow"
 _RETRY_S = 10.0
 CHECK_INTERVAL_S: Final = 0.5
 """Interval between checks."""
@@ -73,9 +75,10 @@ class SlownessDetector:
 
 
 class SlowNodeMonitor:
-    """Hands this node's roles to other nodes while it is slow.
+    """Hands this node's roles to other nodes while it is slow or has a handicap.
 
-    `busy_since` returns the start time of the disk write in progress, if any.
+    `busy_since` returns the start time of the disk write in progress, if any. `handicap` is
+    `Handicaps.check`.
     """
 
     def __init__(
@@ -84,7 +87,9 @@ class SlowNodeMonitor:
         metadata: Metadata,
         member: MemberDriver,
         busy_since: Callable[[], float | None],
+        handicap: Callable[[], Awaitable[str]],
     ) -> None:
+        self._handicap = handicap
         self._node = node
         self._metadata = metadata
         self._member = member
@@ -99,17 +104,18 @@ class SlowNodeMonitor:
             due = loop.time() + CHECK_INTERVAL_S
             await asyncio.sleep(CHECK_INTERVAL_S)
             detector.check(self._busy_since(), missed=int((loop.time() - due) / CHECK_INTERVAL_S))
+            fault = await self._handicap() or (SLOW if detector.is_slow else "")
             state = self._metadata.state
             if member.stands_back:
-                if not detector.is_slow or misses(state, self._node):
-                    why = "the cluster needs it" if detector.is_slow else "it keeps up"
+                if not fault or misses(state, self._node):
+                    why = "the cluster needs it" if fault else "it keeps up"
                     log.warning("this node takes part again: %s", why)
                     member.come_back()
-            elif detector.is_slow and member.takes_part and can_spare(state, self._node):
-                await self._stand_back(candidate())
+            elif fault and member.takes_part and can_spare(state, self._node):
+                await self._stand_back(candidate(), fault)
 
-    async def _stand_back(self, candidate: Candidate | None) -> None:
-        log.warning("this node is slow: handing its roles to other nodes until it recovers")
+    async def _stand_back(self, candidate: Candidate | None, fault: str) -> None:
+        log.warning("this node %s: handing its roles to other nodes until it recovers", fault)
         await hand_over_controller(candidate)
         if not self._member.takes_part:
             # Shutdown began during the await above, and it is no longer safe to call `stand_back`.
@@ -117,7 +123,7 @@ class SlowNodeMonitor:
             # could still act as primary.
             return
         try:
-            await self._member.stand_back("it is slow")
+            await self._member.stand_back(fault)
         except SsGovernError as error:
             log.warning("could not hand over this node's roles: %s", error)
             await asyncio.sleep(_RETRY_S)
@@ -128,14 +134,29 @@ class MemberStatus(Protocol):
 
     lease_until_ms: float
     refusal: str
-    stands_back: bool
+    stands_back: str
     is_unreachable: bool
 
 
-async def shed_subscribers(
-    member: MemberStatus, shed: Callable[[SsGovernError], int], *, has_joined: Callable[[], bool]
+def _why_unfit(member: MemberStatus, without_lease_ms: float) -> str:
+    if member.refusal:
+        return "is rejected by its cluster"
+    if member.stands_back:
+        return member.stands_back
+    if member.is_unreachable:
+        return "cannot be reached by most of its cluster"
+    is_cut_off = without_lease_ms >= limits.NODE_CUT_OFF_AFTER_MS
+    return "is cut off from its cluster and receives no changes" if is_cut_off else ""
+
+
+async def watch_fitness(
+    member: MemberStatus,
+    fitness: Fitness,
+    shed: Callable[[SsGovernError], int],
+    *,
+    has_joined: Callable[[], bool],
 ) -> None:
-    """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
+    """Keep `fitness` up to date, and disconnect the native subscribers when the node becomes unfit.
 
     The node's data is then stale or absent, so clients should move to another node. A client that
     finds none may reconnect here. It is then served after all, unless the cluster has rejected this
@@ -144,25 +165,19 @@ async def shed_subscribers(
     `shed` closes the connections and returns their number. Runs until cancelled.
     """
     loop = asyncio.get_running_loop()
-    is_shed = False
+    is_shed, leased_ms = False, loop.time() * 1000.0
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
+        now_ms = loop.time() * 1000.0
+        # The end of a session resets the lease to 0.
+        leased_ms = (member.lease_until_ms or leased_ms) if has_joined() else now_ms
+        fitness.on_checked(_why_unfit(member, now_ms - leased_ms))
+        is_registering = not (member.lease_until_ms or member.stands_back or member.is_unreachable)
         if member.refusal:
             shed(UnavailableError(f"the cluster rejected this node: {member.refusal}"))
-            continue
-        silence_ms = loop.time() * 1000.0 - member.lease_until_ms
-        if member.stands_back:
-            why = "is slow"
-        elif member.is_unreachable:
-            why = "cannot be reached by most of its cluster"
-        elif silence_ms < limits.NODE_CUT_OFF_AFTER_MS:
+        elif not fitness.reason:
             is_shed = False
-            continue
-        elif has_joined() and member.lease_until_ms:
-            why = "is cut off from its cluster and receives no changes"
-        else:
-            continue
-        if not is_shed:
+        elif not (is_shed or is_registering):
             is_shed = True
-            count = shed(UnavailableError(f"this node {why}: ask another"))
-            log.warning("this node %s: %d clients sent elsewhere", why, count)
+            count = shed(fitness.error())
+            log.warning("this node %s: %d clients sent elsewhere", fitness.reason, count)

@@ -137,8 +137,8 @@ class MemberDriver:
         # Maps each target that timed out to the time until which it has the lowest priority.
         self._timed_out: dict[_Target, float] = {}
         self._leaving = False
-        self.stands_back = False
-        """Whether this node has given up its roles and paused registration because it is slow."""
+        self.stands_back = ""
+        """Why this node has given up its roles and paused registration, such as "is slow"."""
         self.is_unreachable = False
         """Whether this node stays without a session because most of its peers cannot reach it."""
         # A session that this node has stopped using, and that the controller may not have ended.
@@ -163,7 +163,7 @@ class MemberDriver:
 
     @property
     def _has_withdrawn(self) -> bool:
-        return self.stands_back or self.is_unreachable or self._abandoned != 0
+        return bool(self.stands_back) or self.is_unreachable or self._abandoned != 0
 
     @property
     def controller_heard(self) -> bool:
@@ -209,8 +209,8 @@ class MemberDriver:
         request = peer_pb2.NodeStoppingRequest(
             node_id=self._me, session=self.session, if_spared=True
         )
-        self.stands_back = True
-        self._lose_session(self.session, why)
+        self.stands_back = why
+        self._lose_session(self.session, f"it {why}")
         deadline = self._loop.time() + limits.NODE_REQUEST_TIMEOUT_MS / 1000.0
         try:
             await self.ask_controller(MessageType.NODE_STOPPING, encode(request), deadline)
@@ -220,7 +220,7 @@ class MemberDriver:
 
     def come_back(self) -> None:
         """Resume registration after `stand_back`."""
-        self.stands_back = False
+        self.stands_back = ""
         self.wake()
 
     def set_unreachable(self, *, is_unreachable: bool) -> None:

@@ -132,6 +132,7 @@ class LogDriver:
         "clock",
         "entries",
         "last_write_s",
+        "refusals",
         "write_times",
         "writes_refused",
     )
@@ -181,6 +182,8 @@ class LogDriver:
         self._unmarked_since: float | None = None
         self.writes_refused = ""
         """Why the last write was refused; empty while writes work."""
+        self.refusals = 0
+        """How many batches a full disk has rejected."""
         self.entries = 0
         self.batches = 0
         self.last_write_s = 0.0
@@ -456,6 +459,7 @@ class LogDriver:
         if not self.writes_refused:
             log.error("writes are refused until there is space again: %s", error)
         self.writes_refused = str(error)
+        self.refusals += 1
         # Reject the queued records too, because they depend on the rejected batch.
         batch.refused = True
         batch.proposals += self._queue

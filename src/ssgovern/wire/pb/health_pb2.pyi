@@ -75,7 +75,7 @@ class NodeReport(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., facts: _Optional[_Union[NodeFacts, _Mapping]] = ..., is_older: _Optional[bool] = ..., error: _Optional[str] = ..., ahead_ms_min: _Optional[int] = ..., ahead_ms_max: _Optional[int] = ...) -> None: ...
 
 class NodeFacts(_message.Message):
-    __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices", "overloads")
+    __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices", "overloads", "refused_clients")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +118,7 @@ class NodeFacts(_message.Message):
     EXPIRED_TOKENS_FIELD_NUMBER: _ClassVar[int]
     NOTICES_FIELD_NUMBER: _ClassVar[int]
     OVERLOADS_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_CLIENTS_FIELD_NUMBER: _ClassVar[int]
     status: _native_pb2.StatusResponse
     received_ms: int
     answered_ms: int
@@ -139,7 +140,8 @@ class NodeFacts(_message.Message):
     expired_tokens: _containers.MessageMap[str, TokenRefusals]
     notices: NoticeFacts
     overloads: _containers.RepeatedCompositeFieldContainer[OverloadFacts]
-    def __init__(self, status: _Optional[_Union[_native_pb2.StatusResponse, _Mapping]] = ..., received_ms: _Optional[int] = ..., answered_ms: _Optional[int] = ..., settings: _Optional[_Mapping[str, str]] = ..., secrets: _Optional[_Union[_native_pb2.AcceptedSecrets, _Mapping]] = ..., keys: _Optional[_Union[KeyFacts, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[CertificateFacts, _Mapping]]] = ..., rejected_files: _Optional[_Mapping[str, str]] = ..., links: _Optional[_Iterable[_Union[LinkFacts, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_fault: _Optional[str] = ..., descriptors_max: _Optional[int] = ..., descriptors_open: _Optional[int] = ..., slow: _Optional[bool] = ..., machine: _Optional[_Union[MachineFacts, _Mapping]] = ..., metrics: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupFacts, _Mapping]] = ..., expired_tokens: _Optional[_Mapping[str, TokenRefusals]] = ..., notices: _Optional[_Union[NoticeFacts, _Mapping]] = ..., overloads: _Optional[_Iterable[_Union[OverloadFacts, _Mapping]]] = ...) -> None: ...
+    refused_clients: _containers.RepeatedCompositeFieldContainer[RefusedClient]
+    def __init__(self, status: _Optional[_Union[_native_pb2.StatusResponse, _Mapping]] = ..., received_ms: _Optional[int] = ..., answered_ms: _Optional[int] = ..., settings: _Optional[_Mapping[str, str]] = ..., secrets: _Optional[_Union[_native_pb2.AcceptedSecrets, _Mapping]] = ..., keys: _Optional[_Union[KeyFacts, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[CertificateFacts, _Mapping]]] = ..., rejected_files: _Optional[_Mapping[str, str]] = ..., links: _Optional[_Iterable[_Union[LinkFacts, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_fault: _Optional[str] = ..., descriptors_max: _Optional[int] = ..., descriptors_open: _Optional[int] = ..., slow: _Optional[bool] = ..., machine: _Optional[_Union[MachineFacts, _Mapping]] = ..., metrics: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupFacts, _Mapping]] = ..., expired_tokens: _Optional[_Mapping[str, TokenRefusals]] = ..., notices: _Optional[_Union[NoticeFacts, _Mapping]] = ..., overloads: _Optional[_Iterable[_Union[OverloadFacts, _Mapping]]] = ..., refused_clients: _Optional[_Iterable[_Union[RefusedClient, _Mapping]]] = ...) -> None: ...
 
 class OverloadFacts(_message.Message):
     __slots__ = ("shortage", "port", "turned_away")
@@ -176,12 +178,30 @@ class TokenRefusals(_message.Message):
     def __init__(self, count: _Optional[int] = ..., last_ms: _Optional[int] = ...) -> None: ...
 
 class NoticeFacts(_message.Message):
-    __slots__ = ("receivers", "problems")
+    __slots__ = ("receivers", "problems", "controller_lost_ms", "controller_found_ms")
     RECEIVERS_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    CONTROLLER_LOST_MS_FIELD_NUMBER: _ClassVar[int]
+    CONTROLLER_FOUND_MS_FIELD_NUMBER: _ClassVar[int]
     receivers: _containers.RepeatedScalarFieldContainer[str]
     problems: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, receivers: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[str]] = ...) -> None: ...
+    controller_lost_ms: int
+    controller_found_ms: int
+    def __init__(self, receivers: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[str]] = ..., controller_lost_ms: _Optional[int] = ..., controller_found_ms: _Optional[int] = ...) -> None: ...
+
+class RefusedClient(_message.Message):
+    __slots__ = ("port", "address", "name", "reason", "rules_item")
+    PORT_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    RULES_ITEM_FIELD_NUMBER: _ClassVar[int]
+    port: str
+    address: str
+    name: str
+    reason: str
+    rules_item: str
+    def __init__(self, port: _Optional[str] = ..., address: _Optional[str] = ..., name: _Optional[str] = ..., reason: _Optional[str] = ..., rules_item: _Optional[str] = ...) -> None: ...
 
 class KeyFacts(_message.Message):
     __slots__ = ("held", "used")

@@ -18,6 +18,7 @@ from ssgovern.capabilities.rules.commands.statuses import unread_by_sentinel
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.wire.pb.health_pb2 import HEALTH_DOCTOR, HealthRequest
 
 ITEM = {"dataId": "orders-flow-rules", "group": "SENTINEL_GROUP"}
 LIMIT = "{{kind: limit, service: orders, rules: [{{match: {{path: /a}}, rate: {}/s}}]}}"
@@ -39,7 +40,12 @@ def test_a_refused_data_source_is_named(tmp_path: Path, caplog: pytest.LogCaptur
             return [found.status, *(each.cause for each in found.shortfalls)]
 
         async def advice() -> list[str]:
-            return [each.detail async for each in doctor.check(Mock(namespaces=[registry]))]
+            facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
+            return [each.detail async for each in doctor.check(Mock(facts={1: facts}))]
+
+        # Regression: a follower of a whole group counted as a refused reader.
+        await registry.config_prefix("")
+        assert not await advice()
 
         await store.publish(await store.check(LIMIT.format(2)))
         await registry.register("orders", host="127.0.0.1", port=80)
@@ -49,7 +55,7 @@ def test_a_refused_data_source_is_named(tmp_path: Path, caplog: pytest.LogCaptur
                 await listen(source, dataId="orders.yml")
             assert await causes() == ["not-enforced", "reader-refused"]
             [detail] = await advice()
-            assert "orders (Nacos) at 127.0.0.1, SENTINEL_GROUP/orders-flow-rules" in detail
+            assert "orders (Nacos) at 127.0.0.1, default/SENTINEL_GROUP/orders-flow-rules" in detail
             [line] = (each for each in caplog.messages if "was refused" in each)
             assert "127.0.0.1" in line
             assert "orders-flow-rules" in line

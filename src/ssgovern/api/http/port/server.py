@@ -32,7 +32,7 @@ from ssgovern import limits
 from ssgovern.api.http.port.connection_limits import ConnectionTable
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
-from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, TIME_EXTENSION
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, OPENED_EXTENSION, TIME_EXTENSION
 from ssgovern.api.http.sse import not_now
 from ssgovern.errors import (
     DeadlineExceededError,
@@ -255,6 +255,7 @@ class HttpConnection(HttpToolsProtocol):
         self.address = "?"
         """The peer's address, normalised for per-address limits."""
         self._is_proxy = False
+        self._opened_s = self.loop.time()
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
         """The request being answered. With pipelining, uvicorn's `cycle` may be a later one."""
@@ -431,7 +432,8 @@ class HttpConnection(HttpToolsProtocol):
         was_idle = self._is_idle
         if was_idle:
             self._set_timeout(self._host.bounds.request_ms)
-        self.scope["extensions"] = {TIME_EXTENSION: self._set_timeout}  # type: ignore[dict-item]
+        extensions = {TIME_EXTENSION: self._set_timeout, OPENED_EXTENSION: self._opened_s}
+        self.scope["extensions"] = extensions  # type: ignore[typeddict-item]
         super().on_headers_complete()
         if version == "1.0":
             self.cycle.send = _Unchunked(self.cycle).send  # type: ignore[method-assign]

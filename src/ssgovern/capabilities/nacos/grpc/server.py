@@ -152,6 +152,10 @@ class GrpcConnection(TcpConnection):
         transport.write(self._http2.take_output())
         self.disconnect()
 
+    def send_away(self) -> None:
+        """Close the connection. After a reset, a Java client with no other node would spin."""
+        (self.session or self).close()
+
     def on_time(self, now_s: float) -> None:
         """Repeat overdue pushes, probe a silent client, and close a dead one."""
         if self.session is not None:

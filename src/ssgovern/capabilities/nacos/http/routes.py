@@ -121,7 +121,11 @@ def dialect_of(parts: NacosParts) -> Dialect:
     router.add("GET", "/nacos/v1/console/health/readiness", partial(_readiness, parts))
     router.add("GET", "/nacos/v2/console/health/liveness", _liveness_v2)
     router.add("GET", "/nacos/v2/console/health/readiness", partial(_readiness_v2, parts))
-    return Dialect(router, _rejection, _body_bytes_max)
+    return Dialect(router, _rejection, _body_bytes_max, _is_poll)
+
+
+def _is_poll(request: Request) -> bool:
+    return request.raw_path.endswith(("/configs/listener", "/instance/beat"))
 
 
 def _body_bytes_max(method: str, path: str) -> int:

@@ -14,8 +14,10 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.derived import DerivedContent
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
@@ -104,7 +106,7 @@ class JavaItems:
     """The derived items of one node."""
 
     def __init__(self, context: ProtocolContext) -> None:
-        self._cluster_client = context.backend.cluster_client
+        self._as_node = ItemsFor.client(context, Caller(None, "")).unrestricted()
         self._cache = context.item_cache
         self._service_cache = context.service_cache
         self._wall_ms = context.backend.runtime.wall_ms
@@ -186,7 +188,7 @@ class JavaItems:
 
     async def _book(self, item: JavaItem) -> RuleBook:
         rules = await self._items(item, Pattern(item.namespace, DEFAULT_GROUP, "@"))
-        book = await rules.book(self._cluster_client, self._wall_ms() / 1000.0)
+        book = await rules.book(self._as_node, self._wall_ms() / 1000.0)
         if book.ends_s is not None:
             self._woken.set()
         return book

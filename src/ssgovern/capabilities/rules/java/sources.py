@@ -12,21 +12,18 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern import limits
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
-from ssgovern.capabilities.configuration.sdk.documents import versions_in
+from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.client.following.watch import Target
+from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
-
-_LOAD_S = limits.FOREIGN_LOAD_MS / 1000.0
-
 
 M = TypeVar("M", bound=Message)
 
@@ -107,7 +104,7 @@ class StoredItems(RuleSource[pb.ConfigVersion]):
                     if version.audience is None:
                         yield copy.key.service, version
 
-    async def book(self, cluster_client: ClusterClient, now_s: float) -> RuleBook:
+    async def book(self, items: ItemsFor, now_s: float) -> RuleBook:
         """Return the rules in these items. Raises if a long document cannot be fetched."""
         async with self._building:
             changes = self._changes
@@ -116,19 +113,17 @@ class StoredItems(RuleSource[pb.ConfigVersion]):
                 for name, version in list(self.present(DocumentName.from_item)):
                     at = name, version.revision
                     if at not in self._documents:
-                        self._documents[at] = await self._read(cluster_client, name, version)
+                        self._documents[at] = await self._read(items, name, version)
                     documents[at] = self._documents[at]
                 self._documents = documents
                 self._book = RuleBook(filter(None, documents.values()), now_s)
                 self._book_changes = changes
             return self._book
 
-    async def _read(
-        self, cluster_client: ClusterClient, name: str, at: ConfigVersion
-    ) -> RuleDocument | None:
+    async def _read(self, items: ItemsFor, name: str, at: ConfigVersion) -> RuleDocument | None:
         if at.content is None and not at.secret:
-            configuration = (await cluster_client.registry(self._target.namespace)).configuration
-            at = await configuration.get(name, at.version, timeout=_LOAD_S)
+            key = ServiceKey(self._target.namespace, self._target.group, name)
+            at = version_from_wire(await items.whole(key, at.version, at.revision))
         # Yield to the event loop before each document, so that parsing all the documents of a large
         # namespace does not stall the node.
         await asyncio.sleep(0)

@@ -17,6 +17,7 @@ from contextlib import closing
 from ssgovern.capabilities.telemetry.alarms import FINDINGS
 from ssgovern.capabilities.telemetry.alarms.items import change_record, read_record
 from ssgovern.capabilities.telemetry.alarms.open_findings import KIND, FindingWatch, ToldFindings
+from ssgovern.capabilities.telemetry.alarms.outages import ControllerContact
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
 from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
@@ -48,6 +49,7 @@ class FindingAnnouncer:
         self._round_s = min(_ROUND_S_MAX, self._hold_s / 3)
         self.sender = AlarmSender(context.settings.receivers_file, context.runtime.wall_ms)
         self.sender.console_url = context.service.console_url
+        self._contact = ControllerContact(context.config.data_dir)
         self._failures: dict[str, str] = {}
         self._pauses_s: dict[str, float] = {}
         self._next_s: dict[str, float] = {}
@@ -65,7 +67,12 @@ class FindingAnnouncer:
         names = [*_asking(known), *known.heartbeats]
         failing = self._failures if self._is_controller() else {}
         failures = [f"receiver {name!r}: {failing[name]}" for name in names if name in failing]
-        return NoticeFacts(receivers=names, problems=[*known.problems, *failures])
+        return NoticeFacts(
+            receivers=names,
+            problems=[*known.problems, *failures],
+            controller_lost_ms=self._contact.lost_ms,
+            controller_found_ms=self._contact.found_ms,
+        )
 
     async def run(self) -> None:
         """Send notices and heartbeats whenever this node is the controller, until cancelled."""
@@ -73,6 +80,12 @@ class FindingAnnouncer:
             async with TaskGroup() as group:
                 group.create_task(_repeat(self._round, self._round_s), name="findings")
                 group.create_task(_repeat(self._beat, _HEARTBEAT_TICK_S), name="heartbeats")
+                group.create_task(_repeat(self._note_contact, _HEARTBEAT_TICK_S), name="contact")
+
+    async def _note_contact(self) -> None:
+        status = self._context.health.status()
+        if status.controller_heard and not stands_alone(status):
+            await self._contact.on_heard(self._context.runtime.wall_ms())
 
     def _is_controller(self) -> bool:
         # A controller without a majority loses its own lease, and so stops calling the heartbeats.

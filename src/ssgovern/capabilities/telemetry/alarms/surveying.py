@@ -16,6 +16,7 @@ from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.alarms.open_findings import OpenFinding
+from ssgovern.capabilities.telemetry.alarms.outages import check_outage
 from ssgovern.capabilities.telemetry.doctor import about_collector, check_running
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
@@ -32,6 +33,8 @@ from ssgovern.runtime.tasks import TaskGroup
 
 log = logging.getLogger("ssgovern.alarms")
 
+_OUTAGE_S = 300
+"""How long a past outage stays a finding, so that a receiver that was down too still gets it."""
 _CHECK_S = 15.0
 _LIST_EVERY_ROUNDS = 6
 """Listing the gateways' entries reads all namespaces, so it is not done in every round."""
@@ -83,10 +86,13 @@ class ClusterSurvey:
             for node, each in facts.items()
             if each.disk_free_bytes < DISK_FREE_BYTES_LOW and not each.disk_fault
         ]
+        since_ms = context.runtime.wall_ms() - 1000 * (context.settings.notice_after_s + _OUTAGE_S)
+        voters = [each.node_id for each in monitor.status().nodes if each.candidate]
         tokens = state_to_show(context.access.state).tokens
         return [
             *for_people(list(with_causes(health.findings))),
             *low,
+            *check_outage(facts, voters, since_ms),
             *check_tokens(tokens, facts, context.runtime.wall_ms()),
         ]
 
