@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-_PORTS = "foreign|own_ports|other_ports|clients_side_by_side|clients_in_failover|client_pages"
+_PORTS = "foreign|own_ports|other_ports|clients_side_by_side|clients_in_|client_pages"
 AREAS = {
     "registry": "registry|unit/(service|model)/|session|shard_property|leases|scenarios",
     "checks": "checks",

@@ -82,7 +82,9 @@ class Hosts:
                 self.cut_one_way(one, other)
                 self.cut_one_way(other, one)
 
-    def drop(self, number: int, *, inbound: str = "", outbound: str = "") -> None:
+    def drop(
+        self, number: int, *, inbound: str = "", outbound: str = "", verdict: str = "drop"
+    ) -> None:
         """Make a machine's firewall drop the packets that match these nftables expressions."""
         rules = ["add table inet faults"]
         for hook, device, match in (("input", "iif", inbound), ("output", "oif", outbound)):
@@ -90,7 +92,7 @@ class Hosts:
                 rules.append(
                     f"add chain inet faults {hook} {{ type filter hook {hook} priority 0; }}"
                 )
-                rules.append(f"add rule inet faults {hook} {device} eth0 {match} drop")
+                rules.append(f"add rule inet faults {hook} {device} eth0 {match} {verdict}")
         self._nft(number, *rules)
         self._filtered.add(number)
 
