@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
@@ -11,7 +12,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from support.clusters import Cluster
+from support.clusters import Cluster, until_open
 from support.processes import NodeProcess, free_port
 from support.waiting import wait_until
 
@@ -94,6 +95,7 @@ def test_a_package_brings_a_capability(installed: str, tmp_path: Path, is_older:
         assert "notes-write" in command(installed, "access", "roles", "list", *server)
         node.kill(signal.SIGKILL)
         node.start()
+        asyncio.run(until_open(node.port))
         assert "call ann first" in command(installed, "note", "orders", *server)
         told = f"http://127.0.0.1:{http}/api/v1/namespaces/default/services/default/orders/note"
         with urllib.request.urlopen(told, timeout=30) as answer:
@@ -108,6 +110,7 @@ def test_a_package_brings_a_capability(installed: str, tmp_path: Path, is_older:
         assert "'notes' here, which is not installed" in node.said()
         node.launcher = ("env", f"PYTHONPATH={installed}")
         node.start()
+        asyncio.run(until_open(node.port))
         assert "call ann first" in command(installed, "note", "orders", *server)
     finally:
         node.kill()
