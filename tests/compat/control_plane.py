@@ -17,7 +17,7 @@ import httpx
 import pytest
 from install_registries import REGISTRIES, has_registry
 from support.pods import ROOT
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 BIN = REGISTRIES / "kubernetes/env/bin"

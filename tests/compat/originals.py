@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 from install_registries import REGISTRIES
 from programs import START_S_MAX, Program
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 CONSUL = REGISTRIES / "consul" / "env" / "bin" / "consul"

@@ -15,7 +15,7 @@ import pytest
 from install_spring import BUILT, JAVA_8
 from install_telemetry import TOOLS
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Site, running_site
 from support.waiting import wait_until
 

@@ -34,7 +34,7 @@ from programs import (
 )
 from support.clusters import Cluster, is_whole
 from support.nacos_clients import nacos_port
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 from ssgovern import blocking

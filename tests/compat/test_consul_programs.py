@@ -14,7 +14,8 @@ import pytest
 from install_registries import REGISTRIES, has_registry
 from pages import INSTALLED
 from programs import CHANGE_S_MAX, HAS_JAVA, ISOLATED, START_S_MAX, Program, is_listening, until_all
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 _STATE = """

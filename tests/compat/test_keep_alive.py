@@ -22,7 +22,7 @@ import pytest
 from install_telemetry import TOOLS, is_installed
 from support.callees import FACES, Face
 from support.certificates import Papers
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import running_site
 from support.waiting import wait_until
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from install_telemetry import SENDERS, TOOLS, is_installed
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.telemetry import Watched
 from support.waiting import wait_until
 

@@ -14,7 +14,7 @@ import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 from install_telemetry import SENDERS, TOOLS, is_installed
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Command, Site, get, running_site
 
 import ssgovern.blocking

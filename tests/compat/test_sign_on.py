@@ -20,7 +20,7 @@ from playwright.sync_api import Browser, Page, expect
 from support.browsers import chromium
 from support.clusters import Cluster
 from support.forked import ForkedCommand, run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 from ssgovern.service.access import new_token

@@ -18,7 +18,7 @@ from install_telemetry import SENDERS, TOOLS, is_installed
 from programs import START_S_MAX, Program, is_listening
 from support.certificates import Papers
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.telemetry import Watched
 from support.waiting import wait_until
 

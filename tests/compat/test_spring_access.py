@@ -11,7 +11,7 @@ from install_spring_config import BUILT
 from install_telemetry import TOOLS, is_installed
 from pages import ROOT
 from spring_programs import START_S, Program, SpringSite, spring_site
-from support.processes import free_port
+from support.ports import free_port
 from support.tutorials import Reader, blocks
 from support.waiting import wait_until
 

@@ -21,7 +21,8 @@ from spring_programs import (
 from support.certificates import Papers
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.proxies import Traffic, get
 from support.roles import documented_grants, token_with
 from support.waiting import wait_until

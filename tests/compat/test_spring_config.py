@@ -15,7 +15,7 @@ from install_spring_config import BUILT, RELEASES
 from pages import ROOT
 from spring_programs import START_S, Program, SpringSite, spring_site
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 from ssgovern.service.access import new_token

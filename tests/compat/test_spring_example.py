@@ -10,7 +10,7 @@ import pytest
 from install_spring import BUILT
 from install_telemetry import TOOLS, is_installed
 from spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Command, Traffic, get
 from support.telemetry import CollectorProcess
 from support.waiting import wait_until

@@ -17,7 +17,7 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(900)]

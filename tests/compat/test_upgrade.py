@@ -21,7 +21,7 @@ from support.archives import extract
 from support.callees import HttpCallee
 from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Traffic
 from support.waiting import wait_until
 

@@ -13,7 +13,7 @@ import httpx
 import pytest
 from install_telemetry import TOOLS, is_installed
 from programs import Program, is_listening
-from support.processes import free_port
+from support.ports import free_port
 from support.record_stores import RecordStoreContract
 from support.telemetry import CollectorProcess, Watched, now_ms, post_report, report
 from support.waiting import wait_until

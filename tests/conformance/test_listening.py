@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from places import PLACES, Run
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.transport.listening import listen
 

@@ -6,7 +6,7 @@ import socket
 from pathlib import Path
 
 from support.clusters import Cluster
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 

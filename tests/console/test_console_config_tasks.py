@@ -14,7 +14,8 @@ import pytest
 from console_site import listens
 from playwright.sync_api import Browser, Page, expect
 from support.nacos_clients import nacos_port
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern

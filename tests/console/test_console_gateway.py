@@ -14,7 +14,8 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 from support.callees import HttpCallee
 from support.forked import run_forked
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.proxies import Site, get
 from support.waiting import wait_until
 

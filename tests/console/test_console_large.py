@@ -15,7 +15,8 @@ import httpx
 import pytest
 from console_site import listens
 from playwright.sync_api import Browser, Page, expect
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern.blocking

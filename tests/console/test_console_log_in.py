@@ -10,7 +10,8 @@ import pytest
 from console_site import listens
 from playwright.sync_api import Browser, Locator, Page, expect
 from support.forked import run_forked
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern.blocking

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import httpx
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from support.processes import free_port
+from support.ports import free_port
 from support.transacting import stuck_transfer
 from support.waiting import wait_until
 from test_console_log_in import ADMIN, READER, Guarded

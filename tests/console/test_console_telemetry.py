@@ -10,7 +10,8 @@ from pathlib import Path
 import httpx
 import pytest
 from playwright.sync_api import Browser, Page, expect
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.telemetry import calls, now_ms, post_report, report
 from support.telemetry_traffic import TRACE_ID, company, shop
 from support.waiting import wait_until

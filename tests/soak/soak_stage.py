@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import psutil
 from support.certificates import Papers
 from support.clusters import Cluster
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Command
 
 import ssgovern

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.model import Instance
 from support.callees import Callee
 from support.envoys import Served, plain_listener
-from support.processes import free_port
+from support.ports import free_port
 
 GATEWAY = ProxyIdentity(kind="gateway", service="gateway")
 SIDECAR = ProxyIdentity(kind="sidecar", service="web", labels={"team": "a b", "zone": "east"})

@@ -18,7 +18,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from support.processes import EXIT_S_MAX, free_port
+from support.ports import free_port
+from support.processes import EXIT_S_MAX
 from support.waiting import wait_until
 
 

@@ -27,7 +27,7 @@ from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.model import Instance
 from support.envoys import Served, running_envoy
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import until
 
 HEAD = "kind: entry\nservice: gateway\nrules:\n"

@@ -17,7 +17,7 @@ from ssgovern.node.node import Node
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.access import new_token
 from support.nodes import serving
-from support.processes import free_port
+from support.ports import free_port
 
 SECONDS_MAX = 120.0
 ADMIN = new_token(lambda count: b"\x07" * count)

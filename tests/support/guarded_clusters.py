@@ -13,7 +13,7 @@ import pytest
 import ssgovern
 from support.clusters import Cluster
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 
 SECRET = "what-all-nodes-of-it-share"
 SECONDS_MAX = 20.0

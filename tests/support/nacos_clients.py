@@ -16,7 +16,7 @@ import grpc
 import httpx
 
 from support.foreign import Served, with_protocols
-from support.processes import free_port
+from support.ports import free_port
 
 JAVA, PYTHON = "Nacos-Java-Client:v3.0.3", "Nacos-Python-Client:v3.2.0"
 

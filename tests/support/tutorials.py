@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 TUTORIALS = Path(__file__).parents[2] / "docs/tutorials"

@@ -12,7 +12,7 @@ import httpx
 import pytest
 from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 
 import ssgovern
 from ssgovern.client.operating.access import AccessAdministration

@@ -13,7 +13,8 @@ import httpx
 import pytest
 from support.certificates import HERE, Dialler, Papers, ca, node_certificate, now
 from support.clusters import Cluster, Load, is_whole, until_status
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 
 import ssgovern
 from ssgovern.client.connecting.tls import TlsOption

@@ -23,7 +23,7 @@ from support.clusters import is_whole, until_status
 from support.forked import run_forked
 from support.guarded_clusters import Guarded, init
 from support.nacos_clients import nacos_port
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Site, get
 from support.roles import documented_grants, token_with
 from support.waiting import wait_until

@@ -23,7 +23,8 @@ from support.migrating import (
     user_of,
     wait_serving,
 )
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import until
 
 import ssgovern.blocking

@@ -16,7 +16,7 @@ import httpx
 import pytest
 from support.call_cores import text_of
 from support.callees import FACES, Face, HttpCallee, RpcCallee, publish_rules
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 import ssgovern

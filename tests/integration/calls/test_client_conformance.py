@@ -19,7 +19,7 @@ import grpc
 import pytest
 from support.callees import FACES, HttpCallee, RpcCallee, Scene, publish_rules
 from support.certificates import Papers, node_certificate
-from support.processes import free_port
+from support.ports import free_port
 from support.transacting import XID
 from support.waiting import wait_until
 

@@ -18,7 +18,7 @@ import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 from support.callees import FACES, HttpCallee, Scene
 from support.certificates import Papers, node_certificate
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 from urllib3.util import Retry
 

@@ -16,7 +16,8 @@ import pytest
 from aiohttp import ClientSession
 from requests import Session
 from support.callees import publish_rules
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import until
 
 import ssgovern

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 from support.call_cores import text_of
 from support.callees import publish_rules
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import until, wait_until
 
 import ssgovern

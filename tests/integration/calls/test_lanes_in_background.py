@@ -9,7 +9,8 @@ import uuid
 from pathlib import Path
 
 import pytest
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern

@@ -9,7 +9,8 @@ from pathlib import Path
 import httpx
 import pytest
 from click.testing import CliRunner, Result
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 
 import ssgovern
 from ssgovern.capabilities.rules.commands.rules import rules

@@ -17,7 +17,8 @@ from pathlib import Path
 
 import pytest
 from support.callees import HttpCallee
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern

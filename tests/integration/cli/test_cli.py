@@ -16,7 +16,7 @@ from typing import IO
 
 import pytest
 from support.forked import ForkedCommand, run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 from ssgovern.runtime.real import RealDisk

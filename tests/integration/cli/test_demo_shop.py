@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import psutil
 import pytest
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 

@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 from support.clusters import Cluster
 from support.forked import run_forked
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 
 TIMEOUT_S = 180.0
 

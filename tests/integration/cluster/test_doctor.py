@@ -13,7 +13,8 @@ from pathlib import Path
 from support.clusters import Cluster, is_whole, until_open, until_status
 from support.forked import run_forked
 from support.guarded_clusters import init
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 from ssgovern.node.tls.certificates import issue, make_ca

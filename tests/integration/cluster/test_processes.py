@@ -17,7 +17,8 @@ import psutil
 import pytest
 from support.clusters import has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import until
 
 import ssgovern

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import get, running_site
 
 _WIDE = "".join(chr(0x4E00 + 2 * n) for n in range(100))

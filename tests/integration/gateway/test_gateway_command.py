@@ -15,7 +15,7 @@ from contextlib import ExitStack
 import pytest
 from support.callees import HttpCallee
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Command, Site, Traffic, get, running_site
 from support.waiting import wait_until
 

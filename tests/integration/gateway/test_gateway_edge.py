@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from support.certificates import Papers
 from support.entry_gateway import HEAD, Gateway, running_gateway
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher

@@ -16,7 +16,7 @@ import grpc
 import pytest
 from support.certificates import ca, node_certificate, now
 from support.entry_gateway import HEAD, Gateway, documents_of, running_gateway, watch
-from support.processes import free_port
+from support.ports import free_port
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 

@@ -12,7 +12,8 @@ import httpx
 import pytest
 from support.callees import HttpCallee
 from support.forked import run_forked
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.proxies import get, running_site
 from support.tutorials import blocks
 from support.waiting import wait_until

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from support.certificates import ca, node_certificate
 from support.entry_gateway import HEAD, documents_of, running_gateway
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import get, running_site
 from support.waiting import wait_until
 

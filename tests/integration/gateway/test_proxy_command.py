@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 import grpc
 import pytest
 from support.callees import HttpCallee, RpcCallee
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Site, get, running_site
 from support.waiting import wait_until
 

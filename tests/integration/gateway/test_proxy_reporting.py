@@ -19,7 +19,7 @@ import pytest
 from support.callees import HttpCallee
 from support.certificates import Papers
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Site, get
 from support.roles import documented_grants, token_with
 from support.telemetry import Watched

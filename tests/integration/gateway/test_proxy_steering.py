@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 from support.envoys import Served, plain_listener, running_envoy
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Site, running_site
 from support.waiting import wait_until
 

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from support.callees import HttpCallee
 from support.envoys import EXTENSIONS, RejectedError, Served, address, plain_listener, running_envoy
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.capabilities.proxy.agent.sidecar_resources import outbound_resources
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json

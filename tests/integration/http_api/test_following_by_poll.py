@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 import pytest
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Site, running_site
 from support.waiting import wait_until
 

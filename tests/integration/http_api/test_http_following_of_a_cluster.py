@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 import pytest
 from support.clusters import Cluster, is_whole, until_status
-from support.processes import free_port
+from support.ports import free_port
 
 SECONDS_MAX = 60.0
 PREFIX = "pay-"

@@ -17,7 +17,8 @@ from urllib.parse import urlencode
 
 import pytest
 from support.certificates import Papers
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 MANUAL = Path(__file__).parents[3] / "docs" / "proxy.md"

@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 from support.clusters import Cluster, until_open
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "notes"

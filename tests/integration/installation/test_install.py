@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import pytest
 from support.archives import extract
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import wait_until
 
 import ssgovern

@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 from support.clusters import Cluster, is_whole, until_status
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of

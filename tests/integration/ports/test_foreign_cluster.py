@@ -10,7 +10,8 @@ import dns.message
 import httpx
 import pytest
 from support.clusters import Cluster, is_whole, until_open, until_status
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 
 APPS = [f"app{number}" for number in range(12)]
 LEASE = {"renewalIntervalInSecs": 1, "durationInSecs": 7}

@@ -13,7 +13,8 @@ import httpx
 import pytest
 from support.forked import run_forked
 from support.nacos_clients import nacos_port
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern.blocking

@@ -25,7 +25,7 @@ import pytest
 from support.alarm_receivers import receiving
 from support.clusters import Cluster
 from support.forked import ForkedCommand, run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.telemetry import CollectorProcess
 from support.waiting import wait_until
 

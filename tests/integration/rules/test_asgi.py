@@ -11,7 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 from support.callers import calling
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 
 import ssgovern
 

@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 from support.call_cores import text_of
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import until, wait_until
 
 import ssgovern

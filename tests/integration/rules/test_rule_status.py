@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from support.callees import RpcCallee
-from support.processes import free_port
+from support.ports import free_port
 from support.proxies import Command, Site, get, running_site
 from support.waiting import wait_until
 

@@ -14,8 +14,8 @@ import pytest
 from support.archives import extract
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
-from support.ports import fixed_ports
-from support.processes import NodeProcess, free_port
+from support.ports import fixed_ports, free_port
+from support.processes import NodeProcess
 from support.transacting import coordinator_of, working
 from support.waiting import wait_until
 

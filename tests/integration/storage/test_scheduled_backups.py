@@ -14,7 +14,8 @@ import pytest
 from integration.cluster.test_doctor import checks_of
 from support.forked import run_forked
 from support.guarded_clusters import init
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern

@@ -12,7 +12,8 @@ from typing import Any
 import httpx
 import pytest
 from support.alarm_receivers import receiving
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.telemetry import CollectorProcess, calls, now_ms, post_report, report
 from support.waiting import wait_until
 from test_telemetry_collector import run

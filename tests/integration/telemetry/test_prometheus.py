@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 import pytest
 from support.clusters import Cluster, is_whole, until_status
-from support.processes import free_port
+from support.ports import free_port
 from support.receivers import recording
 from support.telemetry import Watched as WatchedNode
 from support.telemetry import calls, now_ms, post_report, report

@@ -18,7 +18,8 @@ import httpx
 import psutil
 import pytest
 from support.certificates import Papers
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.telemetry import CollectorProcess
 from support.waiting import wait_until
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from support.forked import run_forked
-from support.processes import free_port
+from support.ports import free_port
 from support.telemetry import CollectorProcess, Watched
 from support.waiting import wait_until
 

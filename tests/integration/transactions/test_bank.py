@@ -21,7 +21,8 @@ import bank_programs
 import pytest
 from support import databases
 from support.clusters import Cluster, is_whole, until_status
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.transacting import coordinator_of
 from support.waiting import until
 

@@ -13,7 +13,7 @@ import pytest
 from kazoo.client import KazooClient
 from support import nacos_clients, seata_clients
 from support.foreign import Served
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.capabilities.nacos.grpc import holdings
 

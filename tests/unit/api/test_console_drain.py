@@ -6,7 +6,7 @@ from pathlib import Path
 
 import httpx
 from support.foreign import Served, with_protocols
-from support.processes import free_port
+from support.ports import free_port
 from support.web import Site, in_loop
 
 from ssgovern.api.http.console.console import Console

@@ -16,7 +16,7 @@ from starlette.types import Message
 from support.builders import ORDERS
 from support.node_cores import Answer, Wire
 from support.nodes import Stage, for_real
-from support.processes import free_port
+from support.ports import free_port
 from support.web import Site
 
 from ssgovern import limits

@@ -11,7 +11,7 @@ import httpx
 import pytest
 from click.testing import CliRunner, Result
 from support.nodes import Stage, for_real
-from support.processes import free_port
+from support.ports import free_port
 
 import ssgovern
 from ssgovern import limits

@@ -6,7 +6,7 @@ import asyncio
 
 import click
 import pytest
-from support.processes import free_port
+from support.ports import free_port
 from support.waiting import until
 
 from ssgovern.cli.run.checks import CheckSchedule, HttpCheck, Readiness, follow, parse_check

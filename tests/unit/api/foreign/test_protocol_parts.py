@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.connection_leases import ConnectionLeases, Write

@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
-from support.processes import free_port
+from support.ports import free_port
 
 import ssgovern
 from ssgovern import CheckState, HealthCheck

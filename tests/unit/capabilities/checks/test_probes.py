@@ -17,7 +17,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.certificates import node_certificate
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.capabilities.checks.probes import NameLookups, probe
 from ssgovern.model.health import CheckState, HealthCheck

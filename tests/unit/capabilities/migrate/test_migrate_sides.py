@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.capabilities.migrate.copies import MARKS, SideInstance, copy_of
 from ssgovern.capabilities.migrate.sides import consul, eureka, nacos

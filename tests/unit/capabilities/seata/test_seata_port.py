@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from support.certificates import Papers
 from support.foreign import GUARDED, Served, with_protocols
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.seata_clients import DATABASE, Client, connected, obey, read_response, request
 from support.waiting import wait_until
 

@@ -21,7 +21,8 @@ from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache
 from support.certificates import Papers
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
-from support.processes import NodeProcess, free_port
+from support.ports import free_port
+from support.processes import NodeProcess
 from support.waiting import wait_until
 
 from ssgovern.capabilities.zookeeper import limits, wire

@@ -19,7 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.alarm_receivers import MailHandler, receiving
 from support.certificates import Papers
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.capabilities.telemetry.alarms import messages, receiver_types
 from ssgovern.capabilities.telemetry.alarms.ledger import (

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.call_cores import Ruled
-from support.processes import free_port
+from support.ports import free_port
 
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.sdk.counts import (
