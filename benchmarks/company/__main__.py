@@ -22,7 +22,8 @@ import uvloop
 from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun, EventResult
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import Company
-from benchmarks.company.servers import nacos_server, our_nodes
+from benchmarks.company.real_clients import RealClients
+from benchmarks.company.servers import PROGRAM_ROLES, nacos_server, our_nodes
 from benchmarks.contender import Place, on_cores
 from benchmarks.cpu import no_full_collections
 
@@ -47,6 +48,7 @@ def _arguments() -> argparse.Namespace:
     add("--arrivals", type=float, default=125.0, help="clients that start in a second")
     add("--watch", type=float, default=65.0, help="seconds to watch for losses after a fault")
     add("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
+    add("--real", type=Path, metavar=".compat", help="add the real Nacos clients installed there")
     add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its data and logs")
     asked = parser.parse_args()
     if asked.size < 0.01:
@@ -55,8 +57,8 @@ def _arguments() -> argparse.Namespace:
         parser.error("the event kill needs --nodes 3")
     if asked.port != "nacos" and (asked.nacos_jar or {"change", "balance"} & {*asked.events}):
         parser.error("--nacos-jar and the events change and balance need --port nacos")
-    if asked.nacos_jar and asked.nodes > 1:
-        parser.error("--nacos-jar runs one standalone server")
+    if asked.nacos_jar and (asked.nodes > 1 or asked.real):
+        parser.error("--nacos-jar runs one standalone server, with modelled clients only")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     fitting = (most - _FILES_SPARED) / _FILES_PER_CLIENT / 5_000
@@ -69,18 +71,29 @@ async def _play(asked: argparse.Namespace, place: Place) -> list[EventResult]:
     if asked.nacos_jar:
         servers = nacos_server(place, asked.nacos_jar)
     else:
-        servers = our_nodes(place, asked.nodes, ["--telemetry-start=never"])
+        flags = ["--telemetry-start=never"]
+        if asked.real:
+            flags.append(f"--nacos-anonymous-roles={','.join(PROGRAM_ROLES)}")
+        servers = our_nodes(place, asked.nodes, flags)
     started: list[asyncio.Task[None]] = []
     async with servers as installation, asyncio.TaskGroup() as tasks:
 
         def start(work: Coroutine[None, None, None]) -> None:
             started.append(tasks.create_task(work))
 
-        run = CompanyRun(Company(asked.size), Fleet(installation), place, start, asked.watch)
+        fleet = Fleet(installation)
+        run = CompanyRun(Company(asked.size), fleet, place, start, asked.watch)
         await run.set_up()
+        real = RealClients(fleet, asked.real.resolve()) if asked.real else None
+        if real is not None:
+            start(real.run())
+            await real.until_current()
         await run.arrive(asked.port, asked.arrivals)
         for event in asked.events:
             await EVENTS[event](run)
+            if real is not None:
+                await real.change()
+                print("  the real clients have whole lists, and got a new item", flush=True)
         for task in started:
             task.cancel()
     return run.results
