@@ -11,6 +11,10 @@ The queue also pauses while many entries are uncommitted, because every copy of 
 whole backlog in one iteration. The pause has a time limit, so that a shard that cannot commit does
 not block the other shards.
 
+A long queue would answer every request just after its client has timed out, and the retries would
+keep it long. For impatient clients, most of the budget then goes to the newest input, so that some
+clients finish their work and stop retrying.
+
 The budget is in bytes, not in time, so that simulations stay deterministic.
 
 Invariant: the bytes of a connection are handled in order.
@@ -19,6 +23,7 @@ Invariant: the bytes of a connection are handled in order.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Protocol
@@ -52,9 +57,18 @@ class ReadQueue:
     """
 
     def __init__(
-        self, is_backlogged: Callable[[], bool], budget_bytes: int = limits.CLIENT_READ_BUDGET_BYTES
+        self,
+        is_backlogged: Callable[[], bool],
+        budget_bytes: int = limits.CLIENT_READ_BUDGET_BYTES,
+        patience_s: float = math.inf,
     ) -> None:
-        """`is_backlogged` tells whether this node has many entries that are not yet committed."""
+        """`is_backlogged` tells whether this node has many entries that are not yet committed.
+
+        `patience_s` is the time after which the clients abandon a request.
+        """
+        self.is_input_abandoned = False
+        """Whether the input that is being handled has waited for longer than `patience_s`."""
+        self._patience_s = patience_s
         self._loop = asyncio.get_running_loop()
         self._is_backlogged = is_backlogged
         self._left_bytes = self._budget_bytes = budget_bytes
@@ -103,14 +117,19 @@ class ReadQueue:
             return
         self._refills = False
         self._left_bytes = self._budget_bytes
-        waiting = self.waiting
+        waiting, is_long = self.waiting, self.delay_s() > self._patience_s / 3
+        abandoned_s = self._loop.time() - self._patience_s
         while waiting and self._left_bytes > 0:
-            reader, received = waiting.popitem(last=False)
-            self._queued_s.popleft()
+            # The first quarter always goes to the oldest input, so that no connection starves.
+            is_newest = is_long and self._left_bytes < self._budget_bytes * 3 // 4
+            reader, received = waiting.popitem(last=is_newest)
+            queued_s = self._queued_s.pop() if is_newest else self._queued_s.popleft()
+            self.is_input_abandoned = queued_s < abandoned_s
             transport = reader.transport
             if transport is not None and not transport.is_closing():
                 transport.resume_reading()
                 self._spend(reader, received)
+        self.is_input_abandoned = False
         self._keep_waiting_alive()
 
     def _keep_waiting_alive(self) -> None:

@@ -2,10 +2,11 @@
 
 All ports for other products' clients share one queue, because they share one core. A waiting
 connection is not read, so it costs no TLS handshake, login or request. The rate follows the delay
-that the admitted clients see.
+that the admitted clients see. The newest connection is admitted first, because its client has the
+most time left.
 
-Invariants: some connections are admitted in every tick, however busy the node is; a connection is
-turned away, not served, once its client may have timed out.
+Invariants: the rate never falls to zero, however busy the node is; a connection is turned away,
+not served, once its client may have timed out.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from ssgovern.transport.overload import OverloadReport, Shortage
 
 _TICK_S = 0.05
 _FIRST_PER_TICK = 32.0
-_PER_TICK_MIN = 2.0
+_PER_TICK_MIN = 0.5
 _GROWTH = 1.25
 
 
@@ -52,10 +53,10 @@ class AdmissionRate:
         if is_behind:
             self._per_tick = max(self._per_tick / 2, _PER_TICK_MIN)
         elif self._left < 1.0 or self._per_tick < _FIRST_PER_TICK:
-            self._per_tick *= _GROWTH
+            self._per_tick = self._per_tick * _GROWTH + 1.0
         elif self._left > self._per_tick / 2:
             self._per_tick = max(self._per_tick / _GROWTH, _FIRST_PER_TICK)
-        self._left = self._per_tick
+        self._left = self._left % 1.0 + self._per_tick
 
 
 class _Waiting(NamedTuple):
@@ -108,7 +109,7 @@ class Admission:
             arrival, port, _ = waiting.popleft()
             self._turn_away(port, arrival)
         while waiting and self._rate.take():
-            waiting.popleft().arrival.admit()
+            waiting.pop().arrival.admit()
 
     def _turn_away(self, port: str, arrival: Arrival) -> None:
         arrival.turn_away()

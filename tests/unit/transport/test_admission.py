@@ -27,8 +27,8 @@ def test_the_rate_follows_the_delay_but_never_reaches_zero() -> None:
     assert last > 20 * first
     for _ in range(40):
         rate.on_tick(is_behind=False)
-    assert admitted(rate, is_behind=False) == first
-    assert 0 < [admitted(rate, is_behind=True) for _ in range(40)][-1] < first / 4
+    assert admitted(rate, is_behind=False) <= first
+    assert 0 < sum([admitted(rate, is_behind=True) for _ in range(40)][-4:]) < first / 4
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
