@@ -32,7 +32,7 @@ from ssgovern import limits
 
 _POLL_S = 0.002
 _KEEP_ALIVE_S = 0.25
-"""While reading is paused, the sessions of the waiting connections are extended this often.
+"""The sessions of the waiting connections are extended this often.
 
 The interval is far below the shortest TTL.
 """
@@ -112,8 +112,7 @@ class ReadQueue:
         if self._is_backlogged() and self._loop.time() < latest:
             self._left_bytes = 0
             self._loop.call_later(_POLL_S, self._maybe_refill, latest)
-            if self._loop.time() >= self._keep_alive_at_s:
-                self._keep_waiting_alive()
+            self._keep_waiting_alive()
             return
         self._refills = False
         self._left_bytes = self._budget_bytes
@@ -133,6 +132,8 @@ class ReadQueue:
         self._keep_waiting_alive()
 
     def _keep_waiting_alive(self) -> None:
+        if not self.waiting or self._loop.time() < self._keep_alive_at_s:
+            return
         self._keep_alive_at_s = self._loop.time() + _KEEP_ALIVE_S
         for reader in self.waiting:
             reader.keep_alive()

@@ -96,3 +96,27 @@ def test_a_stopped_line_expires_no_session() -> None:
         assert clients[-1].is_paused
 
     run_world(0, main)
+
+
+def test_a_long_line_serves_the_newest_input_and_marks_abandoned_input() -> None:
+    """Regression: a slow node answered every request just after its client had timed out."""
+
+    async def main(_runtime: object) -> None:
+        backlog, handled = [True], list[tuple[bytes, bool]]()
+        queue = ReadQueue(lambda: bool(backlog), budget_bytes=8, patience_s=0.3)
+
+        def offer(*inputs: bytes) -> None:
+            for each in inputs:
+                client = Client([])
+                client.handle = lambda data: handled.append((data, queue.is_input_abandoned))
+                queue.offer(client, each)
+
+        offer(b"12345678", b"old1", b"old2")
+        await asyncio.sleep(0.5)
+        offer(b"new1")
+        backlog.clear()
+        await asyncio.sleep(0.1)
+        assert handled[1:] == [(b"old1", True), (b"new1", False), (b"old2", True)]
+        assert (queue.is_input_abandoned, queue.delay_s()) == (False, 0.0)
+
+    run_world(0, main)

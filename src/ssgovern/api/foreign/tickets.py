@@ -10,6 +10,7 @@ from __future__ import annotations
 import hmac
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 
 from ssgovern import limits
 from ssgovern.controller.access import SIGNED_ON
@@ -73,6 +74,8 @@ class Tickets:
         return user
 
 
+@lru_cache(maxsize=8192)
 def _signature(key: bytes, hashed: str, claim: str) -> str:
+    """Sign a claim. It is cached because a client sends its ticket with every request."""
     of_user = hashed.encode() if key == NO_KEY else hmac.digest(key, hashed.encode(), "sha256")
     return hmac.digest(of_user, claim.encode(), "sha256").hex()

@@ -14,6 +14,7 @@ import hmac
 import json
 import logging
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 
 from ssgovern.api.foreign.tickets import LIFE_MS_MAX, NO_KEY
 from ssgovern.errors import ConfigError, DiskFullError
@@ -99,12 +100,17 @@ class TicketKeys:
         return [*self._of_secrets(), *([NO_KEY] if self._is_mixed() else [])]
 
     def _of_secrets(self) -> list[bytes]:
-        derived = [hmac.digest(each, b"ss-govern tickets", "sha256") for each in self._secrets()]
+        derived = [_key_of(each) for each in self._secrets()]
         return derived or [self._own]
 
     def _is_mixed(self) -> bool:
         is_mixed = self._has_older_nodes()
         return self._until_ms.get(NO_KEY) == _CURRENT if is_mixed is None else is_mixed
+
+
+@lru_cache(maxsize=8)
+def _key_of(secret: bytes) -> bytes:
+    return hmac.digest(secret, b"ss-govern tickets", "sha256")
 
 
 def _load(disk: Disk) -> tuple[bytes, dict[bytes, int]]:

@@ -33,6 +33,10 @@ from ssgovern.wire.pb import applied_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")
 
+_PUSHES_PER_TURN = 256
+"""The pushes of one turn of the event loop share one write to each connection."""
+_SERVICES_PER_TURN = 32
+
 
 @dataclass(slots=True)
 class _Selected:
@@ -157,29 +161,35 @@ class NacosSubscriptions:
             self._has_due.clear()
             due, self._due = self._due, {}
             await self._load_thresholds(due)
+            pushes = 0
             for selection in due:
                 if (selected := self._selected.get(selection)) is not None:
                     await self._naming.dubbo.follow(
                         selected.followed.copy_of(selection.service.key)
                     )
                 if selection in self._selected:
-                    self._push(selection, self._selected[selection])
+                    receivers = self._push(selection, self._selected[selection])
+                    pushes += max(receivers, _PUSHES_PER_TURN // _SERVICES_PER_TURN)
+                if pushes >= _PUSHES_PER_TURN:
+                    pushes = 0
                     await asyncio.sleep(0)
 
     async def _load_thresholds(self, due: Iterable[ServiceSelection]) -> None:
         cache, new = self._context.item_cache, []
-        for selection in due:
+        for number, selection in enumerate(due, 1):
             key, selected = selection.service.key, self._selected.get(selection)
             if selected is not None and has_unhealthy(selected.followed.copy_of(key)):
                 topic = await service_settings.maybe_follow(cache, key)
                 if selected.sessions and topic is not selected.settings:
                     selected.observe(topic)
                     new.append(topic)
-            await asyncio.sleep(0)
+            if number % _SERVICES_PER_TURN == 0:
+                await asyncio.sleep(0)
         if new:
             await service_settings.wait_briefly(cache, new)
 
-    def _push(self, selection: ServiceSelection, selected: _Selected) -> None:
+    def _push(self, selection: ServiceSelection, selected: _Selected) -> int:
+        """Push a list to the subscribers that lack it; return their number."""
         service = selection.service
         receivers = list(selected.sessions if selected.has_changed else selected.newcomers)
         selected.has_changed, selected.newcomers = False, {}
@@ -196,6 +206,7 @@ class NacosSubscriptions:
         now_s = self._loop.time()
         for session in receivers:
             session.push(selection, push, now_s)
+        return len(receivers)
 
     # --- items -----------------------------------------------------------------------------
 
