@@ -546,6 +546,7 @@ class TlsListener:
         """The handshakes in progress, each with the client address that it is counted against."""
         self._shares: Shares[str] = Shares(handshakes_max)
         self._logged: dict[tuple[str, str], None] = {}
+        self._forget_at_s = 0.0
         self.handshakes = 0
         self.handshakes_failed = 0
 
@@ -599,6 +600,10 @@ class TlsListener:
         key = (stream.peer, str(error))
         if key not in self._logged:
             if len(self._logged) >= limits.TLS_FAULTS_LOGGED_MAX:
+                # Nor can thousands of clients that time out together.
+                if (now_s := asyncio.get_running_loop().time()) < self._forget_at_s:
+                    return
+                self._forget_at_s = now_s + limits.REJECTIONS_LOG_MS / 1000.0
                 self._logged.clear()
             self._logged[key] = None
             if key[1] == _closed_early(dialler=False):
