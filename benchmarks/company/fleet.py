@@ -2,7 +2,8 @@
 
 import asyncio
 import socket
-from collections import Counter
+import ssl
+from collections import Counter, deque
 from collections.abc import Callable, Hashable
 from typing import TypeVar
 
@@ -10,12 +11,13 @@ from benchmarks.company.plan import CompanyProgram
 from benchmarks.company.servers import Installation
 from benchmarks.contender import HOST
 from benchmarks.load import LoadError
-from ssgovern.transport.tls_context import dialling_context
+from ssgovern.transport.tls import TlsError, TlsStream
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
 FAILURES = (OSError, LoadError, TimeoutError, EOFError)
 """The errors after which a client retries."""
+_ATTEMPTS_PER_TURN = 16
 
 
 class Fleet:
@@ -36,9 +38,12 @@ class Fleet:
         self.tickets: dict[int, str] = {}
         """What each program's Nacos login returned."""
         self.items_read = 0
+        self._attempts: deque[asyncio.Future[None]] = deque()
         self._tls = None
         if installation.ca is not None:
-            self._tls = dialling_context(str(installation.ca), None)
+            # Verifying would cost only the load, which shares one core among all clients.
+            self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
             self._tls.set_alpn_protocols(["h2", "http/1.1"])
 
     def count_failure(self, what: str, error: Exception) -> None:
@@ -51,6 +56,21 @@ class Fleet:
         servers = self.installation.servers
         return servers[turn % len(servers)].ports[name]
 
+    async def until_turn(self) -> None:
+        """Wait before an attempt's timeout begins, so that the load's own delay does not count."""
+        loop = asyncio.get_running_loop()
+        if not self._attempts:
+            loop.call_soon(self._start_attempts)
+        self._attempts.append(turn := loop.create_future())
+        await turn
+
+    def _start_attempts(self) -> None:
+        for _ in range(min(len(self._attempts), _ATTEMPTS_PER_TURN)):
+            if not (turn := self._attempts.popleft()).cancelled():
+                turn.set_result(None)
+        if self._attempts:
+            asyncio.get_running_loop().call_soon(self._start_attempts)
+
     async def dial(self, program: CompanyProgram, port: int, make: Callable[[], P]) -> P:
         """Connect from a program's own address. Raises OSError."""
         loop, sock = asyncio.get_running_loop(), socket.socket()
@@ -61,10 +81,24 @@ class Fleet:
             # On loopback a refusal is immediate. Thousands of clients retry while a node is down.
             if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise ConnectionRefusedError
-            name = HOST if self._tls else None
-            return (
-                await loop.create_connection(make, sock=sock, ssl=self._tls, server_hostname=name)
-            )[1]
+            if self._tls is None:
+                return (await loop.create_connection(make, sock=sock))[1]
+            return await _with_tls(self._tls, sock, make())
         except BaseException:
             sock.close()
             raise
+
+
+async def _with_tls(context: ssl.SSLContext, sock: socket.socket, protocol: P) -> P:
+    results: asyncio.Queue[TlsError | None] = asyncio.Queue()
+    stream = TlsStream(
+        context, lambda: protocol, lambda _, error: results.put_nowait(error), name=HOST
+    )
+    try:
+        await asyncio.get_running_loop().create_connection(lambda: stream, sock=sock)
+        if (error := await results.get()) is not None:
+            raise error
+    except BaseException:
+        stream.abort()
+        raise
+    return protocol

@@ -69,6 +69,7 @@ class _RpcClient(ABC):
         fleet, attempts = self._fleet, itertools.count()
         while True:
             self._turn += 1
+            await fleet.until_turn()
             try:
                 async with asyncio.timeout(JAVA_WAITS_S):
                     connection = await _dial(

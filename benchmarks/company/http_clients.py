@@ -76,6 +76,7 @@ class _HttpClient:
     async def maybe_send(self, request: bytes) -> bytes | None:
         """Return the body of a successful response, or None."""
         fleet = self._fleet
+        await fleet.until_turn()
         try:
             async with asyncio.timeout(_TIMEOUT_S[self._port]):
                 if self._exchange is None or self._exchange.transport.is_closing():

@@ -89,6 +89,7 @@ async def zookeeper(fleet: Fleet, program: CompanyProgram) -> None:
     for turn in itertools.count(program.number):
         fleet.unserved.add(provider)
         await asyncio.sleep(random.random())
+        await fleet.until_turn()
         try:
             connection = await fleet.dial(program, fleet.port("zookeeper", turn), _JuteConnection)
             try:
