@@ -14,6 +14,8 @@ NACOS_CALLS_MAX = 256
 """The most gRPC calls in progress on one connection. A client queues any further calls itself."""
 NACOS_READ_BUDGET_BYTES = 32 << 10
 """How much gRPC input one iteration of the event loop handles: about a hundred calls."""
+NACOS_PATIENCE_MS = 3_000
+"""The clients' timeout for a request. One that has been queued for longer is rejected."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
 """How many bytes of incomplete input and unsent output one connection may buffer. A connection that
 exceeds this limit is closed.

@@ -54,7 +54,7 @@ def test_calls_wait_for_the_read_budget_but_new_connections_do_not(
     """Regression: one iteration served all clients, so the node's requests to itself timed out."""
     is_spent, queues = asyncio.Event(), list[ReadQueue]()
 
-    def queue(_is_backlogged: object, budget_bytes: int) -> ReadQueue:
+    def queue(_is_backlogged: object, budget_bytes: int, _patience_s: float) -> ReadQueue:
         queues.append(ReadQueue(is_spent.is_set, budget_bytes))
         return queues[0]
 
@@ -75,6 +75,34 @@ def test_calls_wait_for_the_read_budget_but_new_connections_do_not(
             is_spent.clear()
             await asyncio.gather(registering, *asked)
             assert len(await hosts(served.http["nacos"], "orders")) == 1
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_request_whose_client_has_timed_out_is_not_started(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It gets an error and has no effect, while health checks keep the connection alive."""
+
+    def queue(*arguments: Any) -> ReadQueue:
+        late = ReadQueue(*arguments)
+        offer = late.offer
+
+        def offer_late(*offered: Any) -> None:
+            late.is_input_abandoned = True
+            offer(*offered)
+
+        late.offer = offer_late
+        return late
+
+    monkeypatch.setattr(server, "ReadQueue", queue)
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"]) as client:
+            with pytest.raises(AssertionError, match="overloaded: try again"):
+                await client.register("orders", 1001)
+            await client.ok("HealthCheckRequest")
+            assert await hosts(served.http["nacos"], "orders") == []
 
     with_nacos(tmp_path, body)
 

@@ -36,6 +36,7 @@ from ssgovern.errors import (
 log = logging.getLogger("ssgovern.nacos")
 
 _NO_ITEM, _UNREGISTERED, _NO_HANDLER, _FORBIDDEN, _BUG, _UNPARSABLE = 300, 301, 302, 403, 500, 502
+_OVERLOADED = 503
 _ERROR = "ErrorResponse"
 _DUBBO_PROBE = "Dubbo-Nacos-Test"
 """The item and the service that Dubbo reads to test a connection. It does not start if denied."""
@@ -96,6 +97,11 @@ class GrpcRequests:
         if payload.type == "HealthCheckRequest" and is_set_up:
             return self._success("HealthCheckResponse", request_id, b"")
         return payload
+
+    def reject_late(self, payload: Payload) -> bytes:
+        """Return an error after which a client that is still waiting repeats its request."""
+        reason = "this node is overloaded: try again"
+        return self._failure(_ERROR, payload.body.text("requestId"), _OVERLOADED, reason)
 
     async def answer(self, payload: Payload, address: str, session: NacosSession | None) -> bytes:
         """Return the response to a request. `session` is None before the connection's setup."""

@@ -56,7 +56,11 @@ class GrpcPort:
             self.context, self.subscriptions.new_push("ConnectResetRequest", {})
         )
         self.loop = asyncio.get_running_loop()
-        self.reads = ReadQueue(lambda: False, nacos_limits.NACOS_READ_BUDGET_BYTES)
+        self.reads = ReadQueue(
+            lambda: False,
+            nacos_limits.NACOS_READ_BUDGET_BYTES,
+            nacos_limits.NACOS_PATIENCE_MS / 1000.0,
+        )
         """Keeps iterations short, because a write or a first read needs several of them."""
         self.buffered_bytes = 0
         """The total bytes buffered for all connections."""
@@ -212,6 +216,8 @@ class GrpcConnection(TcpConnection):
             self._http2.end(call, CallStatus.INTERNAL)
         else:
             begun = self._grpc.requests.begin(message, self._id, is_set_up=self.session is not None)
+            if isinstance(begun, Payload) and self._grpc.reads.is_input_abandoned:
+                begun = self._grpc.requests.reject_late(begun)
             if isinstance(begun, bytes):
                 self._respond(call, begun)
                 return
