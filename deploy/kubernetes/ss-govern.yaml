@@ -148,7 +148,7 @@ spec:
             - --advertise=$(POD_NAME).ss-govern-collector.$(POD_NAMESPACE).svc
             - --dir=/var/lib/ss-govern/telemetry
             - --token-file=/etc/ss-govern/token
-          image: "ss-govern:0.5.0"
+          image: "ss-govern:0.5.1.dev0"
           resources:
             requests:
               cpu: 500m
@@ -245,7 +245,7 @@ spec:
       containers:
         - name: node
           command: [sh, /etc/ss-govern-start/start.sh]
-          image: "ss-govern:0.5.0"
+          image: "ss-govern:0.5.1.dev0"
           resources:
             requests:
               cpu: "1"
