@@ -95,5 +95,5 @@ QUOTA_CLIENT_REQUESTS_MAX = 256
 """At the limit, the client decides further calls without asking a node. The rule's `alone` field
 says how.
 """
-STATUS_SERVICES_MAX = 200
+STATUS_SERVICES_MAX = 5_000
 """At how many services the status of a lane, or of a rule for all services, is checked."""

@@ -19,12 +19,14 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_UNREACHABLE
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, toned, visible
 from ssgovern.errors import ConfigError
-from ssgovern.health.findings import by_node
+from ssgovern.health.findings import LEVELS, Finding, by_node
 from ssgovern.node.health.redaction import without_fingerprint
 from ssgovern.version import __version__
 from ssgovern.wire.pb import health_pb2 as pb
 
 _TONES = {"bad": "bad", "degraded": "warn", "warning": "warn", "advice": "dim"}
+_ALIKE_MAX, _EXAMPLES = 5, 2
+"""Of more findings than this from one check, only some examples are printed."""
 _HELP = """\b
 Examples:
   ss-govern doctor -s a:7420,b:7420,c:7420    name all nodes, to find one that has not joined
@@ -90,11 +92,18 @@ def _show(found: Examination) -> None:
     if found.health is not None:
         facts = {"health": health_cell(found.health), "version": by_node(found.health.versions)}
     print_facts(facts | {name: visible(text) for name, text in found.notes.items()})
-    for each in found.findings:
-        label = toned(f"{each.level.upper():<8}", _TONES[each.level], sys.stdout)
-        click.echo(f"\n{label}  {visible(each.problem)}  [{visible(each.check)}]")
-        for line in filter(None, (each.detail, f"-> {each.remedy}")):
-            click.echo(f"{'':<10}{visible(line)}")
+    alike: dict[tuple[str, str], list[Finding]] = {}
+    for each in sorted(found.findings, key=lambda each: LEVELS.index(each.level)):
+        alike.setdefault((each.level, each.check), []).append(each)
+    for (level, check), some in alike.items():
+        label = toned(f"{level.upper():<8}", _TONES[level], sys.stdout)
+        shown = some if len(some) <= _ALIKE_MAX else some[:_EXAMPLES]
+        for each in shown:
+            click.echo(f"\n{label}  {visible(each.problem)}  [{visible(check)}]")
+            for line in filter(None, (each.detail, f"-> {each.remedy}")):
+                click.echo(f"{'':<10}{visible(line)}")
+        if more := len(some) - len(shown):
+            click.echo(f"\n{label}  and {more} more of [{visible(check)}]: --json lists them all")
     advice = len(found.findings) - found.faults
     faults = counted(found.faults, "fault") if found.faults else "No fault"
     click.echo(

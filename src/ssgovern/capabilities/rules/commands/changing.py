@@ -42,6 +42,9 @@ from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_LISTED_MAX = 20
+"""Of more routine lines than this, the rest are only counted."""
+
 paths_argument = click.argument(
     "paths",
     metavar="PATH...",
@@ -80,6 +83,11 @@ class _RuleChange:
     version: ConfigVersion | None = None
     unable: Sequence[OutdatedClient] = field(default_factory=list)
     """Only for the JSON."""
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether it was published, rather than deleted, proposed or only planned."""
+        return bool(self.version and self.version.version and not self.version.deleted)
 
 
 async def _plan(
@@ -131,8 +139,10 @@ async def _warn(
     documents = (each.checked.document for each in local.values())
     found = [f"this token is not allowed to make the change: {each.message}" for each in denials]
     found += await warnings_for(registry, target.group_name, documents)
-    for warning in found:
+    for warning in found[:_LISTED_MAX]:
         click.echo(f"warning: {visible(warning)}", err=True)
+    if more := len(found[_LISTED_MAX:]):
+        click.echo(f"and {counted(more, 'more warning')}: --json lists them all", err=True)
     return found
 
 
@@ -223,7 +233,7 @@ async def apply(
         if denials and not dry_run:
             raise denials[0]
         is_release = release is not None and not dry_run
-        for change in changes:
+        for number, change in enumerate(changes):
             name, before = change.name, stored.get(change.name)
             newest = 0 if before is None else before.newest
             if name in local and target.json:
@@ -248,11 +258,15 @@ async def apply(
                 )
             elif not dry_run:
                 change.version = await store.delete(name, comment=comment, if_version=newest)
-            _print_change(target, store, change)
+            if number < _LISTED_MAX or not change.is_routine:
+                _print_change(target, store, change)
         if is_release and changes:
             await _release(store, release or "", changes, local, stored, comment)
-            for change in changes:
-                _print_change(target, store, change)
+            for number, change in enumerate(changes):
+                if number < _LISTED_MAX or not change.is_routine:
+                    _print_change(target, store, change)
+        if (more := sum(each.is_routine for each in changes[_LISTED_MAX:])) and not target.json:
+            click.echo(f"published {counted(more, 'more document')}")
         if not (changes or target.json):
             click.echo(f"nothing to change in {counted(len(local), 'document')}")
         # Wait for unchanged documents too, so that a pipeline that is run again after a time-out
@@ -439,17 +453,21 @@ async def _finish(
     if wait_s is not None:
         pending = [each.name for each in changes if each.version and not each.version.version]
         failures = dict.fromkeys(pending, "it is waiting for approval")
+        received = 0
         for name in [*(each.name for each in changes if each.name not in pending), *also]:
             delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
             if not delivery.complete:
                 failures[name] = missing(delivery)
             elif name not in also:
                 following = await store.following(name)
-                if not target.json:
+                received += 1
+                if not target.json and received <= _LISTED_MAX:
                     programs = [e for e in following if e.client_name != NODE_CLIENT_NAME]
                     clients = counted(len(programs), "client")
                     click.echo(f"{visible(name.title)}: received by {clients}")
                 print_warnings(name.title, following)
+        if received > _LISTED_MAX and not target.json:
+            click.echo(f"{counted(received - _LISTED_MAX, 'more document')}: received")
     # A trial reaches only some processes, so its wait confirms nothing about the others.
     has_trial = any(each.version and each.version.audience for each in changes)
     is_waited_for = wait_s is not None and not (failures or has_trial)

@@ -18,6 +18,8 @@ _CONFIRM_S = 3.0
 """The time that any process gets to confirm a change, after a wait for our own clients."""
 _PAUSE_S = 0.25
 _RULES_MAX = 5
+_ALIKE_MAX, _EXAMPLES = 5, 2
+"""If more documents than this share a status and its causes, only examples are printed."""
 
 
 async def statuses_after_change(
@@ -51,9 +53,21 @@ def unread_by_sentinel(statuses: Iterable[RuleStatus]) -> dict[str, str]:
 def print_after_change(statuses: Iterable[RuleStatus], *, is_waited_for: bool) -> None:
     """Warn of the rules that some process does not enforce. Only a wait can confirm the others."""
     statuses = list(statuses)
-    print_statuses((each for each in statuses if each.is_faulty), is_warning=True)
+    _print_examples((each for each in statuses if each.is_faulty), is_warning=True)
     rest = (each for each in statuses if not each.is_faulty)
-    print_statuses(e for e in rest if is_waited_for or (e.shortfalls and not e.is_idle))
+    _print_examples(e for e in rest if is_waited_for or (e.shortfalls and not e.is_idle))
+
+
+def _print_examples(statuses: Iterable[RuleStatus], *, is_warning: bool = False) -> None:
+    alike: dict[tuple[str, frozenset[str]], list[RuleStatus]] = {}
+    for each in statuses:
+        alike.setdefault((each.words, frozenset(e.cause for e in each.shortfalls)), []).append(each)
+    for (words, _), some in alike.items():
+        is_few = len({each.rule.partition("#")[0] for each in some}) <= _ALIKE_MAX
+        print_statuses(some if is_few else some[:_EXAMPLES], is_warning=is_warning)
+        if not is_few:
+            more = f"{len(some) - _EXAMPLES} more rules are {words} likewise: --json lists them all"
+            click.echo(f"warning: {more}" if is_warning else more, err=is_warning)
 
 
 def print_statuses(statuses: Iterable[RuleStatus], *, is_warning: bool = False) -> None:

@@ -41,9 +41,9 @@ from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.wire.pb import telemetry_pb2
 
 PATIENCE_S = 10.0
-"""The time for one survey. A node that is away must not hold up a command for long."""
+"""The time for one service. A node that is away must not hold up a command for long."""
 HANDLER_PATIENCE_S = 2.0
-"""The same for the HTTP API and the console, whose requests have a deadline of their own."""
+"""The time for a whole survey in the HTTP API and the console, whose requests have a deadline."""
 
 
 class RuleSurvey:
@@ -55,13 +55,14 @@ class RuleSurvey:
         now_s: float,
         may_read: Callable[[ServiceKey], bool] | None = None,
         *,
-        patience_s: float = PATIENCE_S,
+        patience_s: float | None = None,
     ) -> None:
         """A node's own client may read every service, so a handler passes `may_read`."""
         self._store = store
         self._registry = store.registry
         self._now_s = now_s
-        self._patience_s = patience_s
+        self._patience_s = PATIENCE_S if patience_s is None else patience_s
+        self._has_deadline = patience_s is not None
         self._may_read = may_read or (lambda _: True)
         self._followers: dict[tuple[str, str], ServiceSubscribers] = {}
         self._mappings: dict[str, set[str]] = {}
@@ -129,7 +130,7 @@ class RuleSurvey:
                 verdicts[rule.id].append(verdict)
 
         try:
-            async with asyncio.timeout(self._patience_s):
+            async with asyncio.timeout(self._patience_s) as timeout:
                 services = await self._services(others, only)
                 if len(services) > limits.STATUS_SERVICES_MAX:
                     add(wide, ProcessVerdict("", "not-checked", "there are too many services"))
@@ -151,6 +152,8 @@ class RuleSurvey:
                         for document, rule in ((d, r) for d in applying for r in d.rules):
                             verdicts[rule.id] += verdicts_on(rule, document, evidence)
                         surveyed.append(evidence)
+                        if not self._has_deadline:
+                            timeout.reschedule(asyncio.get_running_loop().time() + self._patience_s)
                     pending -= {each.title for each in own}
                 pending -= {each.title for each in wide}
                 if alarms:
