@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from ssgovern.errors import RemoteProtocolError
+from ssgovern.wire.handmade import varint
 
 Header = tuple[bytes, bytes]
 
@@ -174,6 +175,7 @@ class HeaderDecoder:
 
 
 def literal(name: bytes, value: bytes) -> bytes:
-    """Encode a short header without using any table."""
-    assert max(len(name), len(value)) < 0x7F, "this server sends only short headers"
-    return b"\0%c%b%c%b" % (len(name), name, len(value), value)
+    """Encode a header with a short name, without using any table."""
+    assert len(name) < 0x7F, "this server sends only short names"
+    size = b"%c" % len(value) if len(value) < 0x7F else b"\x7f" + varint(len(value) - 0x7F)
+    return b"\0%c%b%b%b" % (len(name), name, size, value)

@@ -1,7 +1,7 @@
 """The server side of one gRPC connection: HTTP/2 frames (RFC 9113) and gRPC's message framing.
 
 Pure: bytes go in, messages come out, and output collects until the driver takes it. This module
-knows nothing of Nacos. It exists because grpcio's server has two drawbacks: its overhead per call
+also serves OTLP. It exists because grpcio's server has two drawbacks: its overhead per call
 exceeds the cost of a whole registration, and it cannot close a single connection, which is how a
 Nacos session ends.
 
@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import struct
 from collections import deque
+from collections.abc import Callable, Mapping
 from enum import IntEnum
+from urllib.parse import quote
 
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder, literal
@@ -36,6 +38,7 @@ _FRAME_BYTES_MAX = 16_384
 _DEFAULT_WINDOW = 65_535
 _WINDOW_MAX = (1 << 31) - 1
 _OUR_WINDOW = 1 << 20
+_REASON_CHARS_MAX = 500
 _FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
 
 # The encoded headers that start a response. The first byte tells the client that our table for
@@ -48,9 +51,13 @@ class CallStatus(IntEnum):
     """The gRPC status codes in use."""
 
     OK = 0
+    INVALID_ARGUMENT = 3
+    NOT_FOUND = 5
+    PERMISSION_DENIED = 7
     UNIMPLEMENTED = 12
     INTERNAL = 13
     UNAVAILABLE = 14
+    UNAUTHENTICATED = 16
 
 
 _TRAILERS = {each: literal(b"grpc-status", b"%d" % each) for each in CallStatus}
@@ -71,7 +78,7 @@ class GrpcCall:
 
     __slots__ = (
         *("has_headers", "has_input", "id", "input", "is_reset"),
-        *("output", "path", "status", "unreturned", "credit"),
+        *("output", "path", "status", "unreturned", "credit", "is_compressed", "reason"),
     )
 
     def __init__(self, id_: int, path: bytes) -> None:
@@ -92,6 +99,9 @@ class GrpcCall:
         self.has_input = True
         self.has_headers = False
         self.is_reset = False
+        self.is_compressed = False
+        """Whether its latest message is compressed."""
+        self.reason = ""
 
 
 CallInput = tuple[GrpcCall, bytes | None]
@@ -102,9 +112,15 @@ class Http2Server:
     """The server side of one HTTP/2 connection.
 
     The driver must call `end` for every gRPC call from which it has received an input.
+
+    A driver that passes `on_call` receives each new call with its headers. It must then end every
+    call, limit the size of each call's `input`, and decompress messages.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self, on_call: Callable[[GrpcCall, Mapping[bytes, bytes]], None] | None = None
+    ) -> None:
+        self._on_call = on_call
         self.buffered_bytes = 0
         """The total size of incomplete incoming messages and of output held by flow control."""
         self._input = b""
@@ -192,7 +208,7 @@ class Http2Server:
         if not flags & END_HEADERS:
             self._block = stream, flags, block
             return
-        path = self._decoder.decode(block).get(b":path", b"")
+        headers = self._decoder.decode(block)
         if not stream & 1:
             raise RemoteProtocolError("a client's streams have odd numbers")
         if stream > self._last_id:
@@ -200,7 +216,9 @@ class Http2Server:
             if len(self._calls) >= limits.NACOS_CALLS_MAX:
                 self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
                 return
-            self._calls[stream] = GrpcCall(stream, path)
+            self._calls[stream] = GrpcCall(stream, headers.get(b":path", b""))
+            if self._on_call is not None:
+                self._on_call(self._calls[stream], headers)
         if flags & END_STREAM and (call := self._calls.get(stream)) is not None:
             self._end_input(call, inputs)
 
@@ -214,7 +232,8 @@ class Http2Server:
         self.buffered_bytes += len(piece)
         while len(call.input) >= _PREFIX.size:
             is_compressed, size = _PREFIX.unpack_from(call.input)
-            if is_compressed or size > limits.NACOS_MESSAGE_BYTES_MAX:
+            call.is_compressed = bool(is_compressed)
+            if self._on_call is None and (is_compressed or size > limits.NACOS_MESSAGE_BYTES_MAX):
                 raise RemoteProtocolError(
                     f"a message is compressed or longer than {limits.NACOS_MESSAGE_BYTES_MAX} bytes"
                 )
@@ -238,6 +257,10 @@ class Http2Server:
             return unreturned
         self._output.append(frame(WINDOW, 0, stream, unreturned.to_bytes(4)))
         return 0
+
+    def ignore_input(self, call: GrpcCall) -> None:
+        """Discard whatever else the client sends in a call."""
+        self._end_input(call, [])
 
     def _end_input(self, call: GrpcCall, inputs: list[CallInput]) -> None:
         if call.has_input:
@@ -296,10 +319,10 @@ class Http2Server:
         self.buffered_bytes += size
         self._drain(call)
 
-    def end(self, call: GrpcCall, status: CallStatus) -> None:
+    def end(self, call: GrpcCall, status: CallStatus, reason: str = "") -> None:
         """End a call once its queued messages are sent. Only the first status counts."""
         if call.status is None:
-            call.status = status
+            call.status, call.reason = status, reason
             self._drain(call)
 
     def go_away(self) -> None:
@@ -324,6 +347,8 @@ class Http2Server:
         if call.status is None or self._calls.pop(call.id, None) is None or call.is_reset:
             return
         block = (b"" if call.has_headers else _RESPONSE_HEADERS) + _TRAILERS[call.status]
+        if call.reason:
+            block += literal(b"grpc-message", quote(call.reason[:_REASON_CHARS_MAX], " ").encode())
         self._output.append(frame(HEADERS, END_HEADERS | END_STREAM, call.id, block))
         if call.has_input:
             self._drop_input(call)
