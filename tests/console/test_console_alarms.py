@@ -157,7 +157,7 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         shows("alarms", "触发中")
         shows("rules", "没有此接收方：opps")
         shot(page, "alarms.zh-CN")
-        expect(page.locator("main button")).to_have_count(0)
+        expect(page.locator("main button:not(#search *)")).to_have_count(0)
         post = """path => fetch(path, {method: "POST", headers: {"hx-request": "true"}})
             .then(answer => answer.status)"""
         for path in (

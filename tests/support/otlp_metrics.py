@@ -33,7 +33,16 @@ def histogram(name: str, *points: Any, temporality: int = CUMULATIVE) -> Any:
     return {"name": name, "unit": "s", "histogram": {"data_points": points, **kind}}
 
 
-def export(*metrics: Any, service: str = "shop", version: str = "v1", instance: str = "a") -> bytes:
+def export(
+    *metrics: Any,
+    service: str = "shop",
+    version: str = "v1",
+    instance: str = "a",
+    resource: Mapping[str, str] = {},
+) -> bytes:
     named = {"service.name": service, "service.version": version, "service.instance.id": instance}
-    group = {"resource": {"attributes": key_values(named)}, "scope_metrics": [{"metrics": metrics}]}
+    group = {
+        "resource": {"attributes": key_values({**named, **resource})},
+        "scope_metrics": [{"metrics": metrics}],
+    }
     return ExportMetricsServiceRequest(resource_metrics=[group]).SerializeToString()

@@ -112,10 +112,11 @@ class Stores:
         directory.mkdir(exist_ok=True)
         self.now_ms = now_ms
         self.free_bytes = 1 << 40
+        chosen = TelemetrySettings.model_construct(**settings)
         self.writer = TelemetryWriter(
-            CountStore(directory, 128 << 20),
+            CountStore(directory, 128 << 20, chosen.series),
             records or DuckRecords(directory / "records", 128 << 20),
-            TelemetrySettings.model_construct(**settings),
+            chosen,
             lambda: self.free_bytes,
             forwarder,
         )

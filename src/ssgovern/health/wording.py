@@ -602,6 +602,13 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
         ("give it more processor time.", "请给它更多的处理器时间。"),
     ),
+    "collector-limit": (
+        (
+            "a limit hides data from the alarms that the collector {name} evaluates",
+            "采集器 {name} 评估的告警因达到上限而缺少部分数据",
+        ),
+        ("see `ss-govern alarms list`.", "请查看 `ss-govern alarms list`。"),
+    ),
     "collector-storage": (
         ("the collector {name} cannot store everything", "采集器 {name} 无法存储全部数据"),
         ("see `ss-govern telemetry status`.", "请查看 `ss-govern telemetry status`。"),

@@ -6,6 +6,7 @@ import asyncio
 import json
 import shlex
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -143,3 +144,37 @@ def test_a_reader_of_one_service_sees_only_its_rules(changing: Changing) -> None
     assert "pay.switch #1" in page
     for hidden in ("bank.yaml", "tab-config", "tab-logs", 'hx-post="/do/config'):
         assert hidden not in page
+
+
+def test_a_dubbo_application_is_one_deployment(changing: Changing) -> None:
+    """Regression: each interface was a change, and they hid the deployments before them."""
+
+    async def deploy() -> None:
+        options: Any = {"token": changing.token, "namespace": "dubbo", "timeout": 60}
+        place: Any = {"host": "127.0.0.1", "ephemeral": False, "metadata": {"application": "bank"}}
+        async with ssgovern.connect(changing.node.address, **options) as registry:
+            await asyncio.gather(*(registry.register(f"s{n}", port=1, **place) for n in range(30)))
+            for port in range(1, 11):
+                names = (f"providers:com.bank.Api{number}::" for number in range(60))
+                await asyncio.gather(*(registry.register(e, port=port, **place) for e in names))
+
+    asyncio.run(deploy())
+    services = [each["service"] for each in changing.changes(namespace="dubbo")]
+    assert sorted(services) == sorted(["bank", *(f"s{number}" for number in range(30))])
+
+
+def test_many_equal_findings_fit_a_screen(changing: Changing, tmp_path: Path) -> None:
+    """Regression: `rules apply` and `doctor` printed several lines for each of 1,000 services."""
+    with changing.client("many") as registry:
+        for name in (f"s{number}" for number in range(40)):
+            registry.register(name, host="127.0.0.1", port=1)
+            text = f"kind: limit\nservice: {name}\nrules: [{{name: main, rate: 5/s}}]"
+            (tmp_path / f"{name}.yaml").write_text(text)
+        target = "-s", changing.node.address, "--token", changing.token, "-n", "many"
+        applied = run_forked("rules", "apply", str(tmp_path), *target)
+        assert "published 20 more documents" in applied.stdout
+        assert "38 more rules are" in applied.stderr
+        assert len((applied.stdout + applied.stderr).splitlines()) < 30
+        assert run_forked("doctor", *target).stdout.count("[rule-not-enforced]") == 3
+        findings = json.loads(run_forked("doctor", "--json", *target).stdout)["findings"]
+        assert sum(" in many/" in each["problem"] for each in findings) == 40

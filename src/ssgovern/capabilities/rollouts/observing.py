@@ -107,6 +107,7 @@ class TelemetryObserver:
     async def versions(self, rollout: Rollout) -> list[str]:
         """Return the versions that had calls outside of lanes in the last minutes."""
         query = TopologyQuery(namespace=rollout.namespace, around=rollout.service, layers=True)
+        query = query.focused(services=[rollout.service], is_whole=True)
         edges = (await self._telemetry.ask(self._cluster, query, None)).edges
         layers = (each for edge in edges if edge.callee == rollout.service for each in edge.layers)
         return sorted({each.version for each in layers if not each.lane} - {""})

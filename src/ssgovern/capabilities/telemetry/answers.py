@@ -30,6 +30,7 @@ class TelemetryAnswer(TelemetryBody):
     until_ms: int
     missing: list[MissingCollector] = Field(description="if not empty, the answer is incomplete")
     more: bool = Field(default=False, description="whether results were left out by a limit")
+    left_out: int = Field(default=0, description="how many were left out; 0 if that is unknown")
 
 
 # --- calls ---------------------------------------------------------------------------------
@@ -69,7 +70,7 @@ class ServiceCalls(CallFigures):
 
 
 class ServiceCallsList(TelemetryAnswer):
-    """Services, the busiest first."""
+    """Services, the busiest first. In a list that is cut, failing and slow ones precede them."""
 
     services: list[ServiceCalls]
 
@@ -79,6 +80,7 @@ class EdgeLayer(CallFigures):
 
     lane: str
     version: str
+    first_ms: int = Field(default=0, description="the time of its first calls; 0 if not read")
 
 
 class CallEdge(CallFigures):
@@ -91,7 +93,7 @@ class CallEdge(CallFigures):
 
 
 class CallGraph(TelemetryAnswer):
-    """Edges, the nearest and busiest first, and the services at their ends."""
+    """Edges, the nearest first and then ordered like services, and the services at their ends."""
 
     edges: list[CallEdge]
     services: list[ServiceCalls]
@@ -114,7 +116,7 @@ class CallsOverTime(TelemetryBody):
 
 
 class CallSeriesList(TelemetryAnswer):
-    """Series, the busiest first."""
+    """Series, ordered like services."""
 
     step_ms: int
     series: list[CallsOverTime]
@@ -129,7 +131,7 @@ class NamedCalls(CallFigures):
 
 
 class CallBreakdown(TelemetryAnswer):
-    """Groups of calls, the busiest first."""
+    """Groups of calls, ordered like services."""
 
     groups: list[NamedCalls]
 
@@ -478,6 +480,11 @@ class CollectorState(TelemetryBody):
     disk_bytes: int
     resident_bytes: int
     oldest_record_ms: int = Field(description="0 if there are no spans or logs")
+    records_hours: int = Field(default=0, description="how long spans and logs should be kept")
+    fitting_hours: float | None = Field(
+        default=None, description="how many hours of them fit on its disk, if that is fewer"
+    )
+    is_dropping_series: bool = Field(default=False, description="whether a limit drops series now")
     stored: dict[str, int] = Field(description="items of all namespaces since it started")
     losses: list[TelemetryLoss]
     namespaces: list[str] = Field(

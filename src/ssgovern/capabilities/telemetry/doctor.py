@@ -10,6 +10,7 @@ from functools import partial
 from ssgovern.capabilities.rules.doctor import documents
 from ssgovern.capabilities.telemetry.alarms.bodies import AlarmOverview
 from ssgovern.capabilities.telemetry.answers import CollectorList, CollectorState
+from ssgovern.capabilities.telemetry.history import short_history
 from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.cli.doctor.reaching import why_closed
@@ -169,6 +170,8 @@ def _of_collector(collector: CollectorState) -> Iterator[Finding]:
     name, see = f"the collector {collector.id}", "see `ss-govern telemetry status`."
     if collector.problem:
         yield about_collector("collector-storage", collector.id, collector.problem)
+    if collector.fitting_hours is not None:
+        yield short_history(collector.id, collector.fitting_hours, collector.records_hours)
     if reasons := sorted({each.why for each in collector.losses} - {"cut", "merged", "ignored"}):
         problem = f"{name} has lost or altered data"
         yield Finding("collector-losses", "advice", problem, see, ", ".join(reasons))

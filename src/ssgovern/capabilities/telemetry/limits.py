@@ -8,7 +8,10 @@ TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
 """The total size of the requests that are being received or are waiting to be stored. OTLP requests
 may use only three quarters of it.
 """
-TELEMETRY_REQUESTS_MAX = 4_096
+TELEMETRY_REQUESTS_MAX = 16_384
+"""The requests that may wait. This lets 5,000 agents outlast a stall of the disk of 5 s."""
+TELEMETRY_CONNECTIONS_MAX = 80_000
+"""The connections of one port. An agent may have one for each of its three signals."""
 TELEMETRY_ITEMS_MAX = 200_000
 """Spans, log lines, samples or histogram cells in one request."""
 TELEMETRY_ATTRIBUTES_MAX = 1_000_000
@@ -21,6 +24,8 @@ TELEMETRY_COMMIT_MS = 20
 """The least time between two commits, so that small requests share one."""
 TELEMETRY_GATHER_MS = 250
 """The longest time between two commits while a busy collector waits to fill a row group."""
+TELEMETRY_GATHER_SMALL_MS = 500
+"""The same while hundreds of senders wait with small requests."""
 TELEMETRY_ROW_GROUP_ROWS = 8_192
 """How many spans or log lines make up one row group, the unit in which DuckDB stores rows.
 
@@ -46,16 +51,19 @@ TELEMETRY_SKEW_MS = 30_000
 TELEMETRY_COMPARED_ROUTES_MAX = 300
 """The most routes of one version and interval that the judge of rollouts receives."""
 TELEMETRY_SERVICE_NAMES_MAX = 5_000
-"""How many different kinds of calls (combinations of peer, route and so on) are stored per service
-and day.
+"""How many different kinds of calls (combinations of peer, route and so on) one service may have
+at a time.
 
 Beyond this limit, calls to a new route are stored with `(other)` as their route. Beyond twice the
 limit, the name of a new peer is also replaced with `(other)`.
 """
-TELEMETRY_NAMES_MAX = 200_000
-"""How many different kinds of calls (combinations of service, peer, route and so on) a collector
-stores per day. It also stores at most this many different time series of samples.
-"""
+TELEMETRY_SERIES_DEFAULT = 400_000
+"""The default of `telemetry.series`. A JVM sends about 40 series of samples."""
+TELEMETRY_CALLS_IDLE_S, TELEMETRY_SAMPLES_IDLE_S = 3_600, 600
+"""How long a kind of call, and a series of samples, keeps its place at least without data."""
+TELEMETRY_DROPPING_S = 180
+"""A collector reports for this long that a limit has dropped a series."""
+TELEMETRY_ALL_INSTANCES_MAX = 200_000
 TELEMETRY_INSTANCES_MAX = 200
 """How many instances of one service have counts of their own at a time.
 
@@ -75,7 +83,7 @@ call to learn which service answers at the called address.
 TELEMETRY_QUERY_MS = 10_000
 TELEMETRY_QUERIES_MAX = 32
 """The most queries that may be running or waiting in one collector, or in one node."""
-TELEMETRY_ROWS_MAX = 100_000
+TELEMETRY_ROWS_MAX = 250_000
 """Rows that one query may read from a store."""
 TELEMETRY_RESULTS_MAX = 1_000
 """Log lines or traces in one answer."""
@@ -87,7 +95,7 @@ TELEMETRY_FILTER_BYTES_MAX = 2 << 20
 """Each file of stored telemetry has a filter that tells whether the file may contain a given trace
 id. This is the size of one such filter; about 50 files are kept.
 """
-TELEMETRY_ANSWER_BYTES_MAX = 32 << 20
+TELEMETRY_ANSWER_BYTES_MAX = 64 << 20
 TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
 """How many bytes of query answers a node or a collector may be receiving from collectors at one
 time.
@@ -95,10 +103,11 @@ time.
 Further answers fail with `OverloadedError`.
 """
 TELEMETRY_COLLECTORS_MAX = 64
-TELEMETRY_TOTALS_MAX = 5_000
-"""How many histograms a collector keeps for Prometheus to scrape. It also keeps at most this many
-counters of lost data.
-"""
+TELEMETRY_TOTALS_MAX = 100_000
+"""How many totals of services, and how many of edges, a collector keeps for Prometheus."""
+TELEMETRY_EDGE_HISTOGRAMS_MAX = 5_000
+"""A scrape has the durations of this many edges, the busiest. The others have only counters."""
+TELEMETRY_LOSS_TOTALS_MAX = 25_000
 TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
 """Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
@@ -153,7 +162,7 @@ ALARMS_MEASURE_MS = 10_000
 """A round skips the oldest missed intervals if their queries would make it longer than this."""
 ALARMS_LATE_MS = 60_000
 """If the queries of one round take longer than this, the alarms are reported as late."""
-ALARMS_FINE_VERSIONS_MAX = 4_000
+ALARMS_FINE_VERSIONS_MAX = 10_000
 """The ledger names this many versions whose alarms are `ok`."""
 ALARMS_CHECKPOINT_MS = 30_000
 """The minimum time between ledger writes, unless there is an urgent change such as an event."""
@@ -168,23 +177,22 @@ long.
 This applies only to alarms about one instance or machine, and to alarms whose rule is written for
 all services (`*`).
 """
-ALARMS_MAX = 20_000
-ALARMS_STORED_MAX = 2_000
-"""The most alarms that the ledger stores; `ok` alarms are never stored.
+ALARMS_MAX = 150_000
+"""Beyond this many alarms, a further one is tracked only once its condition is met. A namespace
+that has this many by itself gets further ones only if they are also critical.
+"""
+ALARMS_STORED_MAX = 10_000
+"""The most alarms that the ledger stores, if they fit into an item; `ok` alarms are never stored.
 
-Further alarms are evaluated, but not listed.
+Further alarms are evaluated and sent, but not listed, and the next evaluator sends them again.
 """
-ALARMS_OPEN_MAX = 500
-"""The most alarms that may be open, which means fired and not yet resolved. Further alarms stay
-pending instead of firing.
-"""
-ALARMS_RULES_LISTED_MAX = 2_000
+ALARMS_RULES_LISTED_MAX = 5_000
 """The most alarm rules that the ledger lists.
 
 If there are more, the rules with a problem are listed first. Rules that are not listed are still
 evaluated.
 """
-ALARMS_HOLDS_MAX = 500
+ALARMS_HOLDS_MAX = 2_500
 """The most switches that alarms keep turned on.
 
 At the limit, an alarm turns on another switch only after one is released.
@@ -192,7 +200,8 @@ At the limit, an alarm turns on another switch only after one is released.
 ALARMS_EVENTS_MAX = 1_000
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
 """Size of the alarm ledger after decompression."""
-ALARMS_SILENCES_MAX = 200
+ALARMS_SILENCES_MAX, ALARMS_ALL_SILENCES_MAX = 200, 2_000
+"""The most silences of one namespace, and of all."""
 ALARMS_SILENCE_MS_MAX = 30 * 86_400_000
 ALARMS_RECEIVERS_MAX = 64
 ALARMS_RECEIVERS_BYTES_MAX = 256 << 10

@@ -42,6 +42,9 @@ class MetricFigures(TelemetryBody):
     p50: float | None = Field(default=None, description="estimated from a histogram's buckets")
     p95: float | None = None
     p99: float | None = None
+    beyond_buckets: list[str] = Field(
+        default=[], description="the percentiles beyond the last bucket, which may be far higher"
+    )
 
 
 class MetricPoint(MetricFigures):

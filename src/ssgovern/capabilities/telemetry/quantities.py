@@ -19,6 +19,8 @@ Labelled = Sequence[tuple[Labels, float]]
 Readings = Mapping[str, Labelled]
 """The samples that one machine or process reported at one time, keyed by metric name."""
 
+STALE_MS = 150_000
+"""A sender is stale after this long without a sample. OpenTelemetry sends one a minute."""
 VIRTUAL_DISKS = ("loop", "ram", "zram", "dm-", "md")
 VIRTUAL_LINKS = ("lo", "veth", "docker", "br-", "cni", "cali", "flannel", "lxc", "virbr", "bond")
 """Devices whose traffic stays in the machine, or is counted again at a physical device."""
@@ -37,6 +39,8 @@ class QuantitySource(NamedTuple):
 
     def lines(self, readings: Readings) -> dict[str, float]:
         """Return the value of each line; nothing if a metric is missing."""
+        if self.names[0] not in readings:
+            return {}
         samples = [readings.get(name, ()) for name in self.names]
         return self.compute(*samples) if all(samples) else {}
 
@@ -47,16 +51,26 @@ class Quantity(NamedTuple):
     sources: Sequence[QuantitySource]
     adds_lines: bool = False
 
+    @property
+    def names(self) -> list[str]:
+        """The names of all samples from which it can be computed."""
+        return [name for each in self.sources for name in each.names]
+
     def source(self, readings: Readings) -> QuantitySource | None:
         """Return the first source for which the readings have samples, or None."""
         return next((each for each in self.sources if each.lines(readings)), None)
 
     def value(self, readings: Readings) -> float | None:
         """Return the sum or else the maximum of the lines, or None if there are no samples."""
-        if (source := self.source(readings)) is None:
-            return None
-        values = source.lines(readings).values()
-        return sum(values) if self.adds_lines else max(values)
+        found = self.named_value(readings)
+        return None if found is None else found[1]
+
+    def named_value(self, readings: Readings) -> tuple[str, float] | None:
+        """Like `value`, with the name of the first sample that it was computed from."""
+        for source in self.sources:
+            if values := source.lines(readings).values():
+                return source.names[0], sum(values) if self.adds_lines else max(values)
+        return None
 
 
 @lru_cache(1024)
@@ -64,6 +78,11 @@ def labels_of(text: str) -> Labels:
     """Parse labels. Keys lose their prefix, so that `disk.io.direction` is `direction`."""
     pairs = (each.partition("=") for each in text.split(","))
     return {key.rpartition(".")[2]: value for key, _, value in pairs}
+
+
+@lru_cache(1024)
+def _keys_in(labels: str) -> str:
+    return re.sub("=[^,]*", "", labels)
 
 
 def readings_of(samples: Iterable[tuple[str, str, float]]) -> Readings:
@@ -74,7 +93,7 @@ def readings_of(samples: Iterable[tuple[str, str, float]]) -> Readings:
     """
     found: dict[str, dict[str, list[tuple[Labels, float]]]] = defaultdict(dict)
     for name, labels, value in samples:
-        keys = re.sub("=[^,]*", "", labels) if name.startswith(("system.", "jvm.memory.")) else ""
+        keys = _keys_in(labels) if name.startswith(("system.", "jvm.memory.")) else ""
         found[name].setdefault(keys, []).append((labels_of(labels), value))
     return {name: some[min(some, key=lambda e: (len(e), e))] for name, some in found.items()}
 

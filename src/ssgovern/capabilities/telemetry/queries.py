@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Generic, Literal, TypeVar
+from typing import Annotated, Any, ClassVar, Generic, Literal, Self, TypeVar
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PrivateAttr
 
 from ssgovern.api.http.parameters import Name, Query
 from ssgovern.capabilities.telemetry import answers, limits
@@ -25,6 +25,44 @@ Time = Annotated[str, Field(max_length=40)]
 TraceId = Annotated[str, Field(pattern=f"^({PRINTED_ID})?$"), AfterValidator(searched_id)]
 
 
+class QueryFocus(BaseModel):
+    """What a page or an alarm needs of a query, so that the stores read and return no more.
+
+    It is no part of the HTTP API. An older collector ignores it, so every reader must also accept
+    the answer to the plain query, and its `more`.
+    """
+
+    model_config = ConfigDict(frozen=True, defer_build=True)
+
+    is_whole: bool = False
+    """Whether `top` is ignored, because the results are judged and not shown."""
+    services: list[str] = []
+    """Only these services. A topology has the edges that begin or end at them."""
+    has_all_services: bool = False
+    """Whether a topology also lists the services whose edges it leaves out."""
+    has_callers: bool = True
+    """False lets a list of services merge the callers that are also callees."""
+    route_parts: list[str] = []
+    """Only the routes that contain one of these texts."""
+    is_counting: bool = False
+    """Whether the numbers of calls by callee and version suffice, without callers or durations."""
+    chooses_views: bool = False
+    """Whether a series is first read without steps, in order to fill `views`."""
+    views: dict[str, tuple[int, int]] = {}
+    """The callees that the stores add up, each with the views of its good and its failed calls."""
+    names: list[str] = []
+    """Only the samples with these names."""
+    label: str = ""
+    """Only the samples with this `key=value`."""
+    machines: list[str] = []
+    has_placement: bool = True
+    """Whether machines are listed with the services that run on them."""
+    ranked_by: list[str] = []
+    """The quantities whose highest values put a machine or process first."""
+    is_confirmed: bool = False
+    """Whether a gauge's series that has no later point counts as ended."""
+
+
 class TelemetryQuery(Query, Generic[A]):
     """A query about one namespace and one range of time, whose answer has the type `A`."""
 
@@ -36,6 +74,18 @@ class TelemetryQuery(Query, Generic[A]):
     namespace: Name = Field(default=DEFAULT_NAMESPACE, min_length=1)
     since: Time = Field(default="15m", description=TIME_FORMS)
     until: Time = Field(default="", description="like `since`; empty: now")
+    _focus: QueryFocus = PrivateAttr(default_factory=QueryFocus)
+
+    @property
+    def focus(self) -> QueryFocus:
+        """What the asker needs of the answer."""
+        return self._focus
+
+    def focused(self, **fields: Any) -> Self:
+        """Return the query with some fields of its focus changed."""
+        copy = self.model_copy()
+        copy._focus = QueryFocus(**dict(self._focus) | fields)  # noqa: SLF001 - of this class
+        return copy
 
     def question(self, now_ms: int, visible: list[str] | None) -> Question:
         """Return the query with absolute times. Raises InvalidArgumentError."""
@@ -43,7 +93,12 @@ class TelemetryQuery(Query, Generic[A]):
         since_ms, until_ms = range_ms(self.since, self.until, now_ms)
         query = self.model_dump(exclude_defaults=True)
         return Question(
-            kind=self.kind, query=query, since_ms=since_ms, until_ms=until_ms, visible=visible
+            kind=self.kind,
+            query=query,
+            since_ms=since_ms,
+            until_ms=until_ms,
+            visible=visible,
+            focus=self.focus,
         )
 
 
@@ -72,7 +127,7 @@ class ServiceCallsQuery(CallsQuery[answers.ServiceCallsList]):
     kind = "services"
     answer = answers.ServiceCallsList
 
-    top: int = Field(default=1_000, ge=1, le=5_000, description="return this many of the busiest")
+    top: int = Field(default=1_000, ge=1, le=5_000, description="maximum number of results")
 
 
 class TopologyQuery(CallsQuery[answers.CallGraph]):
@@ -120,7 +175,12 @@ class CallSeriesQuery(EdgeQuery[answers.CallSeriesList]):
         default="", description="return one series for each value of this"
     )
     points: int = Field(default=120, ge=1, le=1_000, description="roughly the most points")
-    top: int = Field(default=10, ge=1, le=1_000, description="return this many of the busiest")
+    top: int = Field(default=10, ge=1, le=1_000, description="maximum number of results")
+
+    def model_post_init(self, _context: object, /) -> None:
+        """Have the stores add up the one series of a whole namespace."""
+        if not (self.service or self.caller or self.instance or self.by):
+            self._focus = QueryFocus(chooses_views=True)
 
 
 class BreakdownQuery(EdgeQuery[answers.CallBreakdown]):
@@ -130,7 +190,7 @@ class BreakdownQuery(EdgeQuery[answers.CallBreakdown]):
     answer = answers.CallBreakdown
 
     by: Literal["service", "route", "lane", "version", "instance", "status"] = "route"
-    top: int = Field(default=100, ge=1, le=2_000, description="return this many of the busiest")
+    top: int = Field(default=100, ge=1, le=2_000, description="maximum number of results")
 
 
 class VersionsQuery(CallSeriesQuery):
@@ -428,3 +488,4 @@ class Question(BaseModel):
     until_ms: int = Field(ge=0, le=TIME_MS_MAX)
     visible: list[str] | None = None
     """Patterns of the services that the caller may see; None means all."""
+    focus: QueryFocus = Field(default_factory=QueryFocus)

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field
 
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_any, without_brackets
 from ssgovern.node.config import values
 from ssgovern.node.config.keys import Allowed, Section
@@ -98,9 +99,13 @@ class TelemetrySettings(Section):
     memory_bytes: Annotated[
         int, Field(ge=256 << 20, le=1 << 40, description="memory for the collector's databases")
     ] = 1 << 30
+    series: Annotated[
+        int,
+        Field(ge=10, le=10_000_000, description="the most series of samples, and kinds of calls"),
+    ] = limits.TELEMETRY_SERIES_DEFAULT
     metrics_series: Annotated[
         int, Field(ge=0, le=1_000_000, description="the most series of applications' own metrics")
-    ] = 100_000
+    ] = 250_000
     metrics_disk_bytes: Annotated[
         int, Field(ge=16 << 20, le=1 << 50, description="disk for those, on top of disk_bytes")
     ] = 2 << 30

@@ -30,7 +30,7 @@ def opened(tmp_path: Path) -> Iterator[Opening]:
         yield lambda name="a", **more: stack.enter_context(closing(Stores(tmp_path / name, **more)))
 
 
-def send(stores: Stores, at_ms: int, *metrics: Any, **process: str) -> Any:
+def send(stores: Stores, at_ms: int, *metrics: Any, **process: Any) -> Any:
     stores.now_ms = at_ms
     return stores.send("metrics", export(*metrics, **process))
 
@@ -129,13 +129,14 @@ def test_a_gauge_holds_until_its_next_point_is_overdue(opened: Opening) -> None:
     for at_s, instance, value in ((0, "a", 5), (30, "b", 2), (60, "a", 6), (120, "a", 7)):
         at_ms = NOW_MS + 1000 * at_s
         send(stores, at_ms, gauge("depth", point(0, at_ms, as_int=value)), instance=instance)
+    assert lines(stores, name="depth")[""].total.sum == 8
     stores.now_ms = NOW_MS + 150_000
     [line] = lines(stores, name="depth", since="150s", points=5).values()
     assert [(each.sum, each.max) for each in line.points] == [
         (5, 5),
-        (7, 5),
-        (8, 6),
-        (8, 6),
+        (5, 5),
+        (6, 6),
+        (6, 6),
         (7, 7),
     ]
     assert line.total.sum == 7
@@ -274,3 +275,67 @@ def test_micrometers_processor_time_is_stored_in_seconds(opened: Opening) -> Non
     stores.now_ms += MINUTE
     [runtime] = stores.ask(RuntimesQuery(service="shop")).runtimes
     assert [each.value for each in runtime.samples] == [0.5]
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_series_is_one_whatever_happens_to_its_resource(opened: Opening, is_late: bool) -> None:
+    """Regression: each order of a pod's attributes, or their late arrival, began a series at 0."""
+    pod = [(f"k8s.{key}", "shop-1") for key in ("pod.name", "pod.uid", "node.name")]
+    both = opened("a"), opened("b")
+    for minute in range(1, 11):
+        resource = dict(pod[minute % 3 :] + pod[: minute % 3])
+        if is_late:
+            resource = {"telemetry.sdk.name": "opentelemetry"} | (resource if minute > 2 else {})
+        at_ms = NOW_MS + minute * MINUTE
+        send(both[minute % 2], at_ms, orders(minute, CUMULATIVE), resource=resource)
+    assert lines(*both)[""].total.count == pytest.approx(600)
+
+
+def test_resources_of_a_receiver_are_told_apart_by_their_pod(opened: Opening) -> None:
+    """Only an SDK's resource names its process without the attributes of Kubernetes."""
+    stores = opened()
+    for pod in "ab":
+        send(stores, NOW_MS + MINUTE, orders(1, CUMULATIVE), resource={"k8s.pod.name": pod})
+    assert lines(stores)[""].total.count == pytest.approx(120)
+
+
+def test_a_series_goes_on_across_the_upgrade(opened: Opening) -> None:
+    """Rows of format 7 have no meaning, and are continued through the stream that it computed."""
+    for minute in (1, 2):
+        stores = opened()
+        one = point(NOW_MS, NOW_MS + minute * MINUTE, {"pay": "card"}, as_int=60 * minute)
+        send(stores, NOW_MS + minute * MINUTE, counter("orders", one))
+        assert lines(stores)[""].total.count == pytest.approx(60 * minute)
+        with stores.writer.metrics.database.writing() as connection:
+            streams = connection.execute("select distinct stream from series order by 1").fetchall()
+            assert streams == [(1242308596862770095,), (1799482346495338415,)]
+            connection.execute("drop table meanings")
+        stores.close()
+
+
+def test_a_gauge_ends_at_its_staleness_marker(opened: Opening) -> None:
+    """Regression: the marker was skipped, so the last value stayed."""
+    stores = opened()
+    send(stores, NOW_MS, gauge("depth", point(0, NOW_MS, as_int=5)))
+    send(stores, NOW_MS + 15_000, gauge("depth", point(0, NOW_MS + 15_000, flags=1)))
+    stores.now_ms += 1_000
+    [line] = lines(stores, name="depth").values()
+    assert ([each.sum for each in line.points], line.total.sum) == ([5], None)
+
+
+def test_the_delay_of_deltas_is_not_that_of_gauges(opened: Opening) -> None:
+    """Regression: Micrometer sends a step long after its end, and alarms read it too early."""
+    stores = opened()
+    for minute in (1, 2):
+        at_ms = NOW_MS + minute * MINUTE + 40_000
+        send(stores, at_ms, orders(minute, DELTA), gauge("depth", point(0, at_ms, as_int=1)))
+    assert stores.ask(AppMetricsQuery()).delay_ms == 100_000
+
+
+def test_a_namespace_leaves_room_for_the_metrics_of_another(opened: Opening) -> None:
+    """Many small services do not take the last places, and the collector reports the limit."""
+    stores, sent = opened(metrics_series=20), orders(0, DELTA)
+    for number in range(12):
+        send(stores, NOW_MS, sent, service=f"s{number}", resource={"ssg.namespace": "staging"})
+    assert "raise telemetry.metrics_series" in stores.writer.problem
+    assert not send(stores, NOW_MS, sent).dropped

@@ -35,7 +35,7 @@ def listed(calls: list[tuple[str, int]], hours: int, kept_from_s: int = 0) -> li
             for name, time_s in calls
             if plan.since_s <= time_s < plan.until_s
         )
-        series = {n: SimpleNamespace(name=n, version=n, points=[]) for n, _ in counts}
+        series = {n: SimpleNamespace(name=n, version=n, first_ms=0, points=[]) for n, _ in counts}
         for (name, time_ms), count in counts.items():
             series[name].points.append(SimpleNamespace(time_ms=time_ms, calls=count))
         return SimpleNamespace(

@@ -8,10 +8,8 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
-import grpc
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -22,11 +20,9 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
-from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.capabilities.telemetry.collector import intake as intake_module
-from ssgovern.capabilities.telemetry.collector.grpc_port import OtlpGrpcPort
 from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.batch import CallName, TelemetryBatch
@@ -272,25 +268,6 @@ def test_a_loaded_collector_gathers_a_row_group(
     with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
         asyncio.run(asyncio.wait_for(load(Intake(stores.writer, thread, lambda: NOW_MS)), 30))
         assert stores.writer.stored["spans"] == 4 * 1024 + 2
-
-
-def test_a_stalled_grpc_call_loses_its_place(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A call whose message never arrives is refused with a code that senders retry."""
-    monkeypatch.setattr(limits, "HTTP_REQUEST_MS", 20)
-    membership: Any = SimpleNamespace(writable=lambda _token: asyncio.sleep(0))
-    codes: list[grpc.StatusCode] = []
-
-    async def abort(code: grpc.StatusCode, _message: str) -> None:
-        codes.append(code)
-
-    call: Any = SimpleNamespace(invocation_metadata=tuple, read=asyncio.Event().wait, abort=abort)
-    with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
-        intake = Intake(stores.writer, thread, lambda: NOW_MS)
-        export = OtlpGrpcPort(intake, membership)._export("traces", call, call)
-        asyncio.run(asyncio.wait_for(export, 30))
-    assert (codes, intake._requests) == ([grpc.StatusCode.UNAVAILABLE], 0)
 
 
 @pytest.mark.parametrize(

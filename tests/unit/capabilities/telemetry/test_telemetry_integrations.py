@@ -27,6 +27,7 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.collector.federation import encoded_answer
 from ssgovern.capabilities.telemetry.collector.forwarding import OtlpForwarder
+from ssgovern.capabilities.telemetry.collector.totals import RunningTotals
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.capabilities.telemetry.store.victorialogs import VictoriaRecords, store_id
@@ -86,10 +87,17 @@ def test_totals_count_each_call_once_in_exact_buckets(stores: Stores) -> None:
 
 
 def test_totals_are_bounded(stores: Stores, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Calls beyond the bound of series still count, and idle series make room."""
+    """Edges beyond the bound still count, never displace a service's own calls, and expire."""
     monkeypatch.setattr(limits, "TELEMETRY_TOTALS_MAX", 3)
+    stores.writer.totals = RunningTotals()
     stores.send("report", report("a", calls=[calls(f"p{number}", [1]) for number in range(10)]))
-    assert total(scrape(stores), "client_calls_total", service="(other)") == 7
+    stores.send("report", report("z", calls=[calls("", [1], is_incoming=True)]))
+    monkeypatch.setattr(limits, "TELEMETRY_EDGE_HISTOGRAMS_MAX", 1)
+    samples = scrape(stores)
+    assert total(samples, "client_calls_total", service="a", callee="(other)") == 8
+    assert total(samples, "client_calls_total", service="a") == 10
+    assert total(samples, "client_call_seconds_count") == 8
+    assert total(samples, "server_call_seconds_count", service="z") == 1
     stores.maintain(3_600)
     assert not stores.ask(q.TotalsQuery()).calls
 

@@ -26,8 +26,8 @@ from ssgovern.api.http.port.app import HttpApp
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.collector.federation import parse_question
-from ssgovern.capabilities.telemetry.collector.merging import merged
-from ssgovern.capabilities.telemetry.console import topology
+from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
+from ssgovern.capabilities.telemetry.console import machines, topology
 from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService
 from ssgovern.errors import SsGovernError, UnavailableError
@@ -58,6 +58,8 @@ class StoredTelemetry(TelemetryService):
         if self.fails is not None:
             raise self.fails
         query, parsed = parse_question(question)
+        if query.focus.chooses_views:
+            query = follow_up(query, [self.stores.part(query, parsed)]) or query
         answer = merged(query, [self.stores.part(query, parsed)], self.absent, now_ms())
         return str(answer.model_dump_json()).encode()
 
@@ -345,3 +347,26 @@ def test_a_service_that_reports_only_some_calls_is_marked(
             "report", report("pay", calls=[calls("", [0.01] * served, at_ms, is_incoming=True)])
         )
         assert ("partly measured" in Visitor(own).page()) == is_marked
+
+
+def test_pages_show_the_worst_among_more_than_they_list(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: pages kept the busiest edges and the first processes, and missed the trouble."""
+    monkeypatch.setattr(topology, "_EDGES_MAX", 5)
+    monkeypatch.setattr(machines, "_SENDERS_MAX", 5)
+    with closing(Stores(tmp_path, now_ms())) as stores:
+        at_ms = stores.now_ms - 25_000
+        for number in range(20):
+            used = {"time_ms": at_ms, "name": "process.cpu.utilization", "value": number / 20}
+            threads = {"time_ms": at_ms, "name": "process.thread.count", "value": 700 + number}
+            made = calls(f"db{number}", [0.01] * (40 - number), at_ms, status_class=2)
+            made.status_class = 5 if number == 19 else 2
+            fields = {"instance": f"pod{number:02}", "machine": "box", "samples": [used, threads]}
+            stores.send("report", report(f"s{number:02}", calls=[made], **fields))
+        visitor = Visitor(stores)
+        graph, tables = visitor.page("?range=15m"), visitor.page("/machines")
+    assert all(f"db{number}" in graph for number in range(20))
+    assert re.findall(r">(pod\d+)<", tables)[:1] in (["pod19"], ["pod18"])
+    assert ">719<" in tables
+    assert "15 processes with less load" in tables

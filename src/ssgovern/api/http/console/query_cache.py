@@ -36,6 +36,8 @@ STILL_WAITING = "still waiting for the nodes to respond"
 _TIMEOUT_S = limits.CONSOLE_TIMEOUT_MS / 1000.0
 _FRESH_S = limits.CONSOLE_PERIOD_MS / 1000.0 * 0.6
 _SIDE_FRESH_S = 5.0
+_REST_FACTOR, _REST_S_MAX = 6, 12.0
+"""A costly result is reused for longer, so that an open page cannot overload its source."""
 
 
 class Instances(NamedTuple):
@@ -227,7 +229,7 @@ class QueryCache:
             except TimeoutError:
                 raise UnavailableError("a node or collector did not answer in time") from None
 
-        return await self.fetch(cache_key, in_time, fresh_s=_SIDE_FRESH_S)
+        return await self.fetch(cache_key, in_time, fresh_s=_SIDE_FRESH_S, rests=True)
 
     async def fetch(
         self,
@@ -236,11 +238,12 @@ class QueryCache:
         *,
         lasts: bool = False,
         fresh_s: float = _FRESH_S,
+        rests: bool = False,
     ) -> T | SsGovernError:
         """Return a query's cached or fresh result, or its error.
 
         A result is reused for `fresh_s` seconds. If `lasts` is true, a successful result is reused
-        until it is evicted or invalidated.
+        until it is evicted or invalidated. With `rests`, a slow result is reused for longer.
         """
         loop = asyncio.get_running_loop()
         cached = self._results.setdefault(cache_key, _CachedResult())
@@ -250,9 +253,13 @@ class QueryCache:
         try:
             async with asyncio.timeout(self._timeout_s), cached.lock:
                 is_for_ever = lasts and not isinstance(cached.answer, SsGovernError | None)
+                if rests:
+                    fresh_s = max(fresh_s, cached.rest_s)
                 if loop.time() - cached.answered_s >= fresh_s and not is_for_ever:
+                    began_s, cached.rest_s = loop.time(), 0.0
                     try:
                         cached.answer = await ask()
+                        cached.rest_s = min(_REST_FACTOR * (loop.time() - began_s), _REST_S_MAX)
                     except SsGovernError as error:
                         cached.answer = error
                     cached.answered_s = loop.time()
@@ -265,9 +272,10 @@ class QueryCache:
 class _CachedResult:
     """A query's latest result. The lock lets concurrent pages share one refresh."""
 
-    __slots__ = ("answer", "answered_s", "lock")
+    __slots__ = ("answer", "answered_s", "lock", "rest_s")
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
         self.answered_s = -math.inf
+        self.rest_s = 0.0
         self.answer: object = None

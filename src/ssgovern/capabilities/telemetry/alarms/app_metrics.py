@@ -3,6 +3,7 @@
 A process exports its metrics about once a minute, so the latest part of a counter is not known yet.
 The window of a counter or histogram therefore ends as much earlier as the exports need to arrive,
 and the calls that it is compared with are read for that same window.
+A gauge's sum is read as much earlier, because only its next point shows that a process still ran.
 
 Invariant: there is no reading while points may be missing for a reason on the collectors' side.
 """
@@ -16,7 +17,13 @@ from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, Subject, windows_s
+from ssgovern.capabilities.telemetry.alarms.parts import CallParts, PartsQuery
+from ssgovern.capabilities.telemetry.alarms.readings import (
+    AlarmReading,
+    Subject,
+    is_raised_by_ended_series,
+    windows_s,
+)
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC, AppMetricList, MetricFigures
 
@@ -26,7 +33,6 @@ _STEP_MS = STEP_S * 1000
 _USUAL_DELAY_MS = 60_000
 _KNOWN_MS = 900_000
 """A rule for all services watches those that have sent the metric within this time."""
-_LINES_MAX = 1_000
 
 
 class AskCollectors(Protocol):
@@ -52,12 +58,20 @@ class AppMetricReader:
         self._is_complete = True
         self._has_too_few = False
         """Whether a subject had fewer calls or values than the condition needs."""
-        self._counted: dict[tuple[str, str, tuple[int, int]], Counter[str]] = {}
+        self._counted: dict[tuple[str, tuple[int, int]], Counter[Subject]] = {}
+        self._floors: set[Subject] = set()
+        """The subjects whose percentile lies beyond the last bucket."""
+        self._is_confirmed = False
+        self.limits_hit: list[str] = []
         self.problems: list[str] = []
 
     async def read(self) -> dict[Subject, AlarmReading]:
         """Return the readings. Raises SsGovernError if a query fails."""
         if self._when.metric == "gauge":
+            if is_raised_by_ended_series(self._when):
+                delay_ms = (await self._metrics()).delay_ms or _USUAL_DELAY_MS
+                until_ms = (self._end_ms - delay_ms) // _STEP_MS * _STEP_MS
+                self._range_ms, self._is_confirmed = (until_ms - _STEP_MS, until_ms), True
             return await self._read_range(set())
         self._range_ms = self._end_ms - _KNOWN_MS, self._end_ms
         recent = await self._metrics(points=3)
@@ -83,13 +97,13 @@ class AppMetricReader:
         values, unsure = self._values(found), self._unsure(found)
         if when.metric == "counter":
             # If a new series was refused, a counter may be absent although it is sent.
-            for service in sorted(services - {each.service for each in found.dropped}):
-                senders = {part for each, part in found.senders if each == service}
-                for part in senders | await self._other_senders(service):
-                    values.setdefault((service, part), 0.0)
+            sure = services - {each.service for each in found.dropped}
+            for subject in sorted({*found.senders, *await self._other_senders()}):
+                if subject[0] in sure:
+                    values.setdefault(subject, 0.0)
             values = await self._rates(values)
         return {
-            subject: AlarmReading(value, value)
+            subject: AlarmReading(value, value, is_floor=subject in self._floors)
             for subject, value in values.items()
             if self._is_complete and subject[0] not in unsure and bool(subject[1]) == bool(self._by)
         }
@@ -101,6 +115,12 @@ class AppMetricReader:
                 if (value := self._value(line.total)) is not None and self._fits(metric.kind):
                     subject = metric.service, line.name
                     values[subject] = max(value, values.get(subject, value))
+                    if self._when.stat in line.total.beyond_buckets:
+                        self._floors.add(subject)
+                        self.problems.append(
+                            f"the {self._when.stat} of {metric.name} lies beyond its last bucket,"
+                            " so it may be higher than it reads: add larger buckets"
+                        )
         return values
 
     def _fits(self, kind: str) -> bool:
@@ -126,52 +146,53 @@ class AppMetricReader:
         name = self._when.name
         dropped = {e.service for e in found.dropped if e.what != ANY_METRIC or e.why == "storage"}
         for each in sorted(dropped):
-            self.problems.append(f"{name} of {each} is not evaluated: points were dropped")
+            self.limits_hit.append(f"{name} of {each} is not evaluated: points were dropped")
         others = {each.service: each.kind for each in found.metrics if not self._fits(each.kind)}
         for each, kind in others.items():
             self.problems.append(f"{name} of {each} is a {kind}: correct the rule's metric")
         return dropped | others.keys()
 
-    async def _other_senders(self, service: str) -> set[str]:
+    async def _other_senders(self) -> set[Subject]:
         """Return the versions or instances that have sent calls or log lines of their own."""
         # The SDK and OpenTelemetry name an instance differently, so only versions can be matched.
         if self._by == "instance":
             return set()
-        logs = await self._query(queries.SignsQuery, service=service, sign="logs", is_summed=True)
-        logged = {each.version if self._by else "" for each in logs.signs}
-        return logged | (await self._calls(service, "callee")).keys()
+        logs = await self._query(queries.SignsQuery, sign="logs", is_summed=True)
+        logged = {(each.service, each.version if self._by else "") for each in logs.signs}
+        return logged | (await self._calls("callee")).keys()
 
     async def _rates(self, counts: dict[Subject, float]) -> dict[Subject, float]:
         when, (since_ms, until_ms) = self._when, self._range_ms
         if when.stat != "per-call":
             unit_ms = 60_000 if when.stat == "per-minute" else 1_000
             return {each: count * unit_ms / (until_ms - since_ms) for each, count in counts.items()}
-        ratios = {}
-        for service in sorted({service for service, _ in counts}):
-            calls = await self._calls(service, "callee") | await self._calls(service, "caller")
-            for part, count in calls.items():
-                if (service, part) in counts and count >= when.of_at_least:
-                    ratios[service, part] = counts[service, part] / count
+        calls = await self._calls("callee") | await self._calls("caller")
+        ratios = {
+            k: counts[k] / n for k, n in calls.items() if k in counts and n >= when.of_at_least
+        }
         self._has_too_few |= len(ratios) < len(counts)
         return ratios
 
-    async def _calls(self, service: str, side: str) -> Counter[str]:
-        if (key := (service, side, self._range_ms)) not in self._counted:
-            fields = {"service": service, "side": side, "by": self._by or "service"}
-            found = await self._query(queries.BreakdownQuery, **fields, top=_LINES_MAX)
-            calls = {each.name if self._by else "": each.calls for each in found.groups}
+    async def _calls(self, side: str) -> Counter[Subject]:
+        if (key := (side, self._range_ms)) not in self._counted:
+            found = await self._query(PartsQuery, side=side, by=self._by or "service")
+            assert isinstance(found, CallParts), "the query declares this type"
+            calls = {
+                (service, each.name if self._by else ""): each.calls
+                for service, parts in found.of_services.items()
+                for each in parts
+            }
             self._counted[key] = +Counter(calls)
         return self._counted[key]
 
     async def _metrics(self, **fields: Any) -> AppMetricList:
-        named = {"service": self._service, "name": self._when.name, "top": _LINES_MAX}
-        return await self._query(queries.AppMetricsQuery, **named, **fields)
+        return await self._query(queries.AppMetricsQuery, name=self._when.name, **fields)
 
     async def _query(self, kind: type[queries.TelemetryQuery[A]], **fields: Any) -> A:
         since, until = map(str, self._range_ms)
-        answer = await self._ask(
-            kind(namespace=self._namespace, since=since, until=until, **fields)
-        )
+        scope = {"namespace": self._namespace, "service": self._service}
+        query = kind.model_validate({"since": since, "until": until, **scope, **fields})
+        answer = await self._ask(query.focused(is_whole=True, is_confirmed=self._is_confirmed))
         self.problems += [f"the data of collector {each.id} is missing" for each in answer.missing]
         self._is_complete &= not answer.missing
         return answer

@@ -67,6 +67,12 @@ class AlarmOverview(AlarmRecord):
     receivers: list[str]
     failures: dict[str, str] = Field(default={}, description="each receiver's latest error")
     problems: list[str] = Field(description="faults in evaluating alarms or sending messages")
+    left_out: int = Field(default=0, description="how many alarms did not fit into the answer")
+
+    def cut(self, count: int) -> AlarmOverview:
+        """Return the overview with only its most urgent alarms."""
+        left_out = self.left_out + len(self.alarms[count:])
+        return self.model_copy(update={"alarms": self.alarms[:count], "left_out": left_out})
 
 
 class AlarmHistory(AlarmRecord):

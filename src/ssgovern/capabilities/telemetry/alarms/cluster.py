@@ -12,6 +12,7 @@ from ssgovern.capabilities.sites.status import link_ages_s
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.app_metrics import AskCollectors
 from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
+from ssgovern.capabilities.telemetry.alarms.held_samples import HeldSamples
 from ssgovern.capabilities.telemetry.alarms.items import read_item, read_record, write_item
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmRecord,
@@ -43,6 +44,7 @@ class RealAlarmCluster:
         self._registry = registry
         self._ask = ask
         self._wall_ms = wall_ms
+        self._held: dict[str, HeldSamples] = {}
         self._documents: dict[ServiceKey, tuple[int, RuleDocument | None]] = {}
         """The documents of alarms and switches, each with the revision at which it was listed."""
 
@@ -76,6 +78,7 @@ class RealAlarmCluster:
             lambda name: link_ages_s(self._in(name), self._wall_ms()),
             rules,
             starts_ms,
+            self._held,
         )
 
     def _in(self, namespace: str) -> Registry:

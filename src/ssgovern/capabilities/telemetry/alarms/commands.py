@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from ssgovern.capabilities.rules.enforcement.status import named
 from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.cli.connection import connected
@@ -28,6 +29,7 @@ evaluates them, and sends messages to the receivers in the file telemetry.receiv
 """
 _TONES = {"firing": "bad", "clearing": "warn", "pending": "warn", "resolved": "good"}
 
+_ROWS_MAX = 40
 _service = click.option("--service", default="", help="Only this service.")
 
 
@@ -75,7 +77,7 @@ async def list_(target: Target, /, service: str) -> None:
         return
     rows: list[list[str | Cell]] = []
     listed = [each for each in answer["alarms"] if each["is_open"] or each["phase"] != "no-data"]
-    for each in listed:
+    for each in listed if service else listed[:_ROWS_MAX]:
         facts, state = AlarmFacts.model_validate(each), each["phase"]
         state += ", was firing" * (state == "no-data" and each["is_open"])
         state += ", silenced" * each["silenced"]
@@ -83,6 +85,8 @@ async def list_(target: Target, /, service: str) -> None:
         rows.append([Cell(state, _TONES.get(each["phase"], "dim")), *cells, reading_text(facts)])
     if rows:
         print_table(("STATE", "ALARM", "WHERE", "LEVEL", "SINCE", "READING"), rows)
+    if more := len(listed) - len(rows) + answer.get("left_out", 0):
+        _note(f"and {more} less urgent alarms: use --service or --json")
     if rules := answer["rules"]:
         fine = sum(each["ok"] for each in rules)
         idle = f", {count} without data" if (count := len(answer["alarms"]) - len(listed)) else ""
@@ -96,8 +100,11 @@ async def list_(target: Target, /, service: str) -> None:
         why = "".join(f", {text}" for text in (each["author"], each["comment"]) if text)
         what = f"{each['service']} {each['name']}"
         _note(f"silence {each['id']}: {what} until {_time(each['until_ms'])}{why}")
-    of_rules = [f"{e['service']} {e['name']}: {e['problem']}" for e in rules if e["problem"]]
-    for problem in (*of_rules, *answer["problems"]):
+    alike: dict[str, list[str]] = {}
+    for each in (each for each in rules if each["problem"]):
+        alike.setdefault(each["problem"], []).append(f"{each['service']} {each['name']}")
+    of_rules = [f"{named(names)}: {problem}" for problem, names in alike.items()]
+    for problem in (*answer["problems"], *of_rules):
         _note(f"problem: {problem}")
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import zlib
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
@@ -19,6 +20,7 @@ from ssgovern.capabilities.telemetry.alarms import holding, noticing, outbox, wa
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
+    LEVELS,
     AlarmFacts,
     AlarmLedger,
     AlarmSilence,
@@ -57,6 +59,8 @@ class Measurements(NamedTuple):
 
     intervals: Mapping[int, Mapping[str, IntervalData]]
     problems: Sequence[str] = ()
+    limits_hit: Sequence[str] = ()
+    """Those of the problems that a limit causes."""
 
 
 class AlarmCluster(Protocol):
@@ -138,6 +142,7 @@ class AlarmEvaluator:
         """
         self._known = ReceiverList({}, [])
         self._data_problems: Sequence[str] = ()
+        self._limits_hit: Sequence[str] = ()
         self._refresh_problems: Sequence[str] = ()
         self._change_problems: list[str] = []
 
@@ -220,6 +225,7 @@ class AlarmEvaluator:
             starts_ms, found = await self._measure(rules, missed_ms)
         skipped_s = (starts_ms[0] - since_ms) // 1000
         self._is_contiguous, self._data_problems = True, found.problems
+        self._limits_hit = found.limits_hit
         ledger.is_late = self._cluster.wall_ms() - now_ms > limits.ALARMS_LATE_MS
         if is_far:
             for alarm in ledger.alarms:
@@ -263,6 +269,7 @@ class AlarmEvaluator:
     async def _add_changes(self, ledger: AlarmLedger, last_id: int, now_ms: int) -> None:
         new = [e for e in ledger.events if e.id > last_id and e.id == e.episode]
         new = [each for each in new if each.messages and each.service != EVERY]
+        new.sort(key=lambda each: LEVELS.index(each.level))
         # Mark the events first, because a lookup may fail or be cancelled.
         for event in new:
             event.lacks_changes = True
@@ -353,6 +360,7 @@ class AlarmEvaluator:
         Changes to events, to intended actions and to problems are stored at once. Other changes
         wait until `limits.ALARMS_CHECKPOINT_MS` has passed since the last write.
         """
+        ledger.limits_hit = [*_tracking_problems(ledger), *self._limits_hit][:_PROBLEMS_MAX]
         ledger.problems = [
             *self._known.problems,
             *self._refresh_problems,
@@ -373,17 +381,25 @@ class AlarmEvaluator:
         self._ledger = None
         ledger.writer = self._next_writer()
         self._writes += 1
-        events_max = limits.ALARMS_EVENTS_MAX
-        while True:
-            outbox.trim(ledger, events_max)
-            noticing.shorten(ledger)
-            content = encode(ledger.stored())
-            if len(content) <= config_limits.CONFIG_CONTENT_BYTES_MAX or not events_max:
-                break
-            events_max //= 2
+        outbox.trim(ledger, limits.ALARMS_EVENTS_MAX)
+        noticing.shorten(ledger)
+        content = _fitting_content(ledger)
         self._version = await self._cluster.write_ledger(content, self._version)
         self._ledger, self._written_ms = ledger, self._cluster.wall_ms()
         self._written, self._written_urgently = _lasting_part(ledger), _urgent_part(ledger)
+
+
+def _fitting_content(ledger: AlarmLedger) -> bytes:
+    """Encode as much of the ledger as fits into an item, and as a reader decompresses."""
+    most = limits.ALARMS_STORED_MAX
+    while True:
+        content = encode(stored := ledger.stored(most))
+        if not most or (
+            len(content) <= config_limits.CONFIG_CONTENT_BYTES_MAX
+            and len(zlib.decompress(content)) <= limits.ALARMS_LEDGER_BYTES_MAX
+        ):
+            return content
+        most = min(most, max(len(stored.alarms), len(stored.events))) // 2
 
 
 def _urgent_part(ledger: AlarmLedger) -> object:
@@ -408,14 +424,16 @@ def _lasting_part(ledger: AlarmLedger) -> bytes:
     return repr((alarms, fine)).encode()
 
 
+def _tracking_problems(ledger: AlarmLedger) -> list[str]:
+    if len(ledger.alarms) < limits.ALARMS_MAX:
+        return []
+    return [f"only {limits.ALARMS_MAX} alarms are evaluated: narrow the rules for `*`"]
+
+
 def _limit_problems(ledger: AlarmLedger) -> list[str]:
-    found = []
+    found = _tracking_problems(ledger)
     if ledger.is_late:
         found.append("alarms are over a minute late: give the collectors more processor time")
-    if len(ledger.alarms) >= limits.ALARMS_MAX:
-        found.append(f"only {limits.ALARMS_MAX} alarms are evaluated: narrow the rules for `*`")
-    if sum(each.progress.is_open for each in ledger.alarms) >= limits.ALARMS_OPEN_MAX:
-        found.append(f"{limits.ALARMS_OPEN_MAX} alarms are open: further ones stay pending")
     if len(ledger.rules) >= limits.ALARMS_RULES_LISTED_MAX:
         found.append(f"only {limits.ALARMS_RULES_LISTED_MAX} rules are listed; all are evaluated")
     if len(ledger.holds) >= limits.ALARMS_HOLDS_MAX:

@@ -26,6 +26,7 @@ def doubt_about(
     rules = {
         (each.service, each.name): each for each in ledger.rules if each.namespace == namespace
     }
+    is_partial = ledger.is_late or namespace in ledger.unlisted
     for service, name, version in meanings:
         key = namespace, service, name
         phases = {e.subject: e.progress.phase for e in ledger.alarms if e.key[:3] == key}
@@ -40,7 +41,7 @@ def doubt_about(
         for each in ledger.fine_versions if version else ():
             if each.rule == (namespace, rule.service, name):
                 is_unread |= (service, version) not in each.versions
-        return "unread" if is_unread or ledger.is_late else None
+        return "unread" if is_unread or is_partial else None
     # A full list leaves out the rules that have no problem.
     is_full = len(ledger.rules) >= limits.ALARMS_RULES_LISTED_MAX
-    return None if is_full and not ledger.is_late else "unread"
+    return None if is_full and not is_partial else "unread"

@@ -8,14 +8,17 @@ ignored. A `Literal` gains no values, because an older node would reject the who
 from __future__ import annotations
 
 import zlib
+from collections import Counter
 from typing import Literal, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.rooms import in_turns
 from ssgovern.errors import InvalidArgumentError
 
 EVERY = "*"
+LEVELS = ("critical", "warning", "info")
 AlarmPhase = Literal["ok", "pending", "firing", "clearing", "no-data"]
 AlarmChange = Literal["firing", "no-data", "resolved", "ended"]
 MessageStatus = Literal["waiting", "sending", "sent", "silenced", "failed", "unknown"]
@@ -219,6 +222,10 @@ class AlarmLedger(AlarmRecord):
     holds: list[SwitchHold] = []
     receivers: list[str] = []
     problems: list[str] = []
+    limits_hit: list[str] = []
+    """Those of the problems in which a limit hides data from an alarm."""
+    unlisted: dict[str, int] = {}
+    """For each namespace, the number of its alarms that were not stored for lack of room."""
 
     def add_event(self, facts: AlarmFacts, now_ms: int, **fields: object) -> AlarmEvent:
         """Append an event to the history."""
@@ -230,11 +237,27 @@ class AlarmLedger(AlarmRecord):
         self.events.append(event)
         return event
 
-    def stored(self) -> AlarmLedger:
-        """Return the part of the ledger that is stored. The copy is shallow."""
-        kept = [each for each in self.alarms if each.progress.phase != "ok"]
-        kept.sort(key=lambda each: not each.progress.is_open)
-        return self.model_copy(update={"alarms": kept[: limits.ALARMS_STORED_MAX]})
+    def stored(self, most: int = limits.ALARMS_STORED_MAX) -> AlarmLedger:
+        """Return the part that is stored, with the `most` urgent alarms. The copy is shallow."""
+
+        def rank(alarm: TrackedAlarm) -> tuple[bool, int, bool]:
+            is_closed = not alarm.progress.is_open
+            is_idle = is_closed and alarm.progress.phase == "no-data"
+            return is_idle, LEVELS.index(alarm.level), is_closed
+
+        alarms = [each for each in self.alarms if each.progress.phase != "ok"]
+        if len(alarms) > most:
+            alarms = in_turns(alarms, lambda each: (each.namespace, each.service, rank(each)))
+            alarms = in_turns(alarms, lambda each: (each.namespace, rank(each)))
+        alarms.sort(key=rank)
+        # A route or instance without data is no news.
+        unlisted = Counter(e.namespace for e in alarms[most:] if not (rank(e)[0] and e.subject))
+        needed = {each.episode for each in alarms[:most]}
+        needed |= {e.id for e in self.events if any(m.status == "sending" for m in e.messages)}
+        needed |= {each.id for each in self.events[::-1][:most]}
+        events = [each for each in self.events if each.id in needed]
+        fields = {"alarms": alarms[:most], "events": events, "unlisted": dict(unlisted)}
+        return self.model_copy(update=fields)
 
 
 class AlarmSilence(AlarmRecord):

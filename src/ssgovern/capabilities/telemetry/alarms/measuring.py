@@ -4,34 +4,39 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from typing import Any, TypeVar
 
 from ssgovern.capabilities.rules.language.alarm_conditions import STATS
+from ssgovern.capabilities.rules.language.matching import is_literal, split_negated
 from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms import readings
 from ssgovern.capabilities.telemetry.alarms.app_metrics import AppMetricReader, AskCollectors
 from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
+from ssgovern.capabilities.telemetry.alarms.held_samples import HeldSamples, sender_of
+from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.parts import CallParts, PartsQuery
-from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, SampleSender, Subject
+from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Subject
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
 from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
-from ssgovern.capabilities.telemetry.quantities import readings_of
+from ssgovern.capabilities.telemetry.collector.histograms import grouped
+from ssgovern.capabilities.telemetry.ingest.batch import OTHER
 from ssgovern.client.values import ServiceSummary
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError
 
 A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
 CountStuck = Callable[[str], Awaitable[Mapping[str, int]]]
 ReadLinkAges = Callable[[str], Awaitable[Mapping[str, float]]]
 
-_GROUPS_MAX, _SERIES_MAX, _POINTS_MAX = 1_000, 2_000, 1_000
-"""The most groups of calls, senders or series, and points that one query may ask for."""
-_COUNTS_MAX = 10_000
-_HELD_MS = 80_000
-"""A sample stands for its sender this long, because OpenTelemetry sends one a minute."""
+Needed = Mapping[AlarmCondition, Collection[str]]
+"""The conditions without their thresholds, each with the services, or `*`, that it is read for."""
+
+_SERIES_MAX, _POINTS_MAX = 2_000, 1_000
+"""The most series that an older collector returns, and the most points of a series."""
+_NAMED_MAX = 3
 _CATCH_UP_STEP_MS = 60_000
 """An evaluator that is behind reads applications' metrics only at this distance. Each such rule
 takes several queries, so reading every missed interval would put a busy collector further behind.
@@ -47,14 +52,19 @@ async def measure(
     link_ages: ReadLinkAges,
     rules: AlarmRules,
     starts_ms: Sequence[int],
+    held: dict[str, HeldSamples] | None = None,
 ) -> Measurements:
-    """Return the data of consecutive intervals for every namespace that has rules."""
-    conditions: dict[str, list[AlarmCondition]] = {}
-    own: dict[str, dict[tuple[str, AlarmCondition], None]] = defaultdict(dict)
+    """Return the data of consecutive intervals for every namespace that has rules.
+
+    A caller that passes the same `held` each time saves reading samples again.
+    """
+    conditions: dict[str, dict[AlarmCondition, set[str]]] = defaultdict(lambda: defaultdict(set))
     for (namespace, service, _), rule in rules.in_force(starts_ms[0]):
-        if rule.when.metric in STATS:
-            own[namespace][service, readings.without_threshold(rule.when)] = None
-        conditions.setdefault(namespace, []).append(rule.when)
+        conditions[namespace][readings.without_threshold(rule.when)].add(service)
+    held = {} if held is None else held
+    for namespace in held.keys() - conditions.keys():
+        del held[namespace]
+    limits_hit: dict[str, None] = {}
     found: dict[int, dict[str, IntervalData]] = {start: {} for start in starts_ms}
     problems: dict[str, None] = {}
     for namespace, needed in conditions.items():
@@ -68,17 +78,24 @@ async def measure(
                 found[starts_ms[-1]][namespace].link_ages_s = await link_ages(namespace)
             for start_ms in starts_ms:
                 measurer = _IntervalMeasurer(ask, namespace, found[start_ms][namespace])
-                await measurer.add_calls([e for e in needed if e.metric in readings.OF_CALLS])
-                await measurer.add_samples(needed)
+                await measurer.add_calls(
+                    {k: e for k, e in needed.items() if k.metric in readings.OF_CALLS}
+                )
+                await measurer.add_samples(needed, held.setdefault(namespace, HeldSamples()))
                 await measurer.add_logs([e for e in needed if e.metric == readings.ERROR_LOGS])
                 if (starts_ms[-1] - start_ms) % _CATCH_UP_STEP_MS == 0:
-                    await measurer.add_app_metrics(own[namespace])
+                    await measurer.add_app_metrics(
+                        {k: e for k, e in needed.items() if k.metric in STATS}
+                    )
                 problems |= dict.fromkeys(measurer.problems)
+                limits_hit |= dict.fromkeys(measurer.limits_hit)
             if any(each.metric == readings.STUCK for each in needed):
                 found[starts_ms[-1]][namespace].stuck = _by_service(await stuck(namespace))
+        except (LimitExceededError, DeadlineExceededError) as error:
+            limits_hit[f"a query failed: {error.message}"] = None
         except SsGovernError as error:
             problems[f"a query failed: {error.message}"] = None
-    return Measurements(found, list(problems))
+    return Measurements(found, list(limits_hit | problems), list(limits_hit))
 
 
 def _available(services: Sequence[ServiceSummary]) -> Counter[str]:
@@ -96,23 +113,48 @@ def _by_service(by_initiator: Mapping[str, int]) -> Counter[str]:
     return stuck
 
 
+def _services_of(needed: Needed) -> list[str]:
+    """Return the services that some conditions are read for. Empty means all."""
+    services = set[str]().union(*needed.values())
+    return [] if EVERY in services else sorted(services)
+
+
+def _route_parts(needed: Needed) -> list[str]:
+    """Return texts of which each selected route contains one. Empty means that any may be."""
+    parts = set[str]()
+    for when in needed:
+        wanted = split_negated(when.only)[0] if when.on == "route" else ()
+        texts = (each.strip("*") for each in wanted or [""])
+        parts.update(each if is_literal(each) else "" for each in texts)
+    return [] if "" in parts else sorted(parts)
+
+
+def _with_few_calls(
+    when: AlarmCondition, services: Collection[str], called: Mapping[Subject, list[CallFigures]]
+) -> Collection[str]:
+    """Return those of the services that need a longer window, because they have too few calls."""
+    few = {
+        service
+        for (service, _), sides in called.items()
+        if max(each.calls for each in sides) < when.of_at_least
+    }
+    if EVERY in services:
+        return few if called else services
+    return set(services) - ({service for service, _ in called} - few)
+
+
 class _IntervalMeasurer:
     def __init__(self, ask: AskCollectors, namespace: str, interval: IntervalData) -> None:
         self._ask = ask
         self._namespace = namespace
         self._interval = interval
         self.problems: list[str] = []
+        self.limits_hit: list[str] = []
 
-    async def add_calls(self, needed: Collection[AlarmCondition]) -> None:
+    async def add_calls(self, needed: Needed) -> None:
         interval = self._interval
-        for when in needed:
-            await self._add_window(when.on, STEP_S)
-            for window_s in readings.windows_s(when):
-                called = await self._add_window(when.on, window_s)
-                # A longer window is needed only if a subject has too few calls in this one.
-                least = min((max(e.calls for e in sides) for sides in called), default=0)
-                if least >= when.of_at_least:
-                    break
+        for on in dict.fromkeys(each.on for each in needed):
+            await self._add_windows(on, {k: each for k, each in needed.items() if k.on == on})
         interval.is_complete = bool(needed) and not self.problems
         window_s = max((readings.windows_s(each)[-1] for each in needed), default=0)
         for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
@@ -120,26 +162,45 @@ class _IntervalMeasurer:
             found = await self._query(queries.SampleSeriesQuery, 1000 * window_s, **fields)
             interval.of_rules[name] = [each for each in found.series if each.name == name]
         refusing = [each for each in needed if each.metric == "refused-ratio"]
-        for window_s in {s for when in refusing for s in (STEP_S, *readings.windows_s(when))}:
-            counted = await self._query(queries.RuleCountsQuery, 1000 * window_s, top=_COUNTS_MAX)
+        windows_s = {s for when in refusing for s in (STEP_S, *readings.windows_s(when))}
+        for window_s in sorted(windows_s, reverse=True):
+            counted = await self._query(queries.RuleCountsQuery, 1000 * window_s)
             interval.rule_counts[window_s] = counted.counts
+            if not counted.counts:
+                break
 
-    async def _add_window(self, on: str, window_s: int) -> Iterable[Sequence[CallFigures]]:
-        """Read the calls of a window, unless that is done; return the sides of each subject."""
-        if (on, window_s) not in self._interval.calls:
-            found: dict[Subject, list[CallFigures]] = defaultdict(list)
-            kind = queries.BreakdownQuery if on == "service" else PartsQuery
-            for side in ("callee", "caller"):
-                answer = await self._query(kind, 1000 * window_s, by=on, side=side, top=_GROUPS_MAX)
-                for each in answer.groups:
-                    found[each.name, ""].append(each)
-                for service, parts in (
-                    answer.of_services.items() if isinstance(answer, CallParts) else ()
-                ):
-                    for each in (each for each in parts if each.name):
-                        found[service, each.name].append(each)
-            self._interval.calls[on, window_s] = dict(found)
-        return self._interval.calls[on, window_s].values()
+    async def _add_windows(self, on: str, needed: Needed) -> None:
+        """Read each window once, for the services and routes that some condition needs."""
+        calls = self._interval.calls
+        for window_s in sorted({s for when in needed for s in (STEP_S, *readings.windows_s(when))}):
+            wanted: dict[AlarmCondition, Collection[str]] = {}
+            for when, services in needed.items():
+                first_s, *longer_s = readings.windows_s(when)
+                if window_s in (STEP_S, first_s):
+                    wanted[when] = services
+                elif window_s in longer_s:
+                    wanted[when] = _with_few_calls(when, services, calls[on, first_s])
+            if wanted := {when: each for when, each in wanted.items() if each}:
+                calls[on, window_s] = await self._read_window(on, window_s, wanted)
+        if merged := sorted(service for service, part in calls[on, STEP_S] if part == OTHER):
+            named = ", ".join(merged[:_NAMED_MAX])
+            self.limits_hit.append(f"too many {on}s to evaluate each by itself: {named}")
+
+    async def _read_window(
+        self, on: str, window_s: int, needed: Needed
+    ) -> dict[Subject, list[CallFigures]]:
+        found: dict[Subject, list[CallFigures]] = defaultdict(list)
+        kind = queries.BreakdownQuery if on == "service" else PartsQuery
+        focus = {"services": _services_of(needed), "route_parts": _route_parts(needed)}
+        for side in ("callee", "caller"):
+            answer = await self._query(kind, 1000 * window_s, focus, by=on, side=side)
+            for each in answer.groups:
+                found[each.name, ""].append(each)
+            of_services = answer.of_services if isinstance(answer, CallParts) else {}
+            for service, parts in of_services.items():
+                for each in (each for each in parts if each.name):
+                    found[service, each.name].append(each)
+        return dict(found)
 
     async def add_logs(self, needed: Collection[AlarmCondition]) -> None:
         for window_s in {s for when in needed for s in (STEP_S, readings.windows_s(when)[0])}:
@@ -148,58 +209,56 @@ class _IntervalMeasurer:
             if not found.missing:
                 self._interval.error_logs[window_s] = found.signs
 
-    async def add_app_metrics(self, needed: Iterable[tuple[str, AlarmCondition]]) -> None:
+    async def add_app_metrics(self, needed: Needed) -> None:
         interval = self._interval
-        for service, when in needed:
+        for when, service in ((k, e) for k, some in needed.items() for e in sorted(some)):
             reader = AppMetricReader(self._ask, self._namespace, service, when, interval.end_ms)
             try:
                 interval.app_metrics.setdefault(when, {}).update(await reader.read())
+            except (LimitExceededError, DeadlineExceededError) as error:
+                self.limits_hit.append(f"a query failed: {error.message}")
             except SsGovernError as error:
                 # These metrics have a store of their own, whose failure must not stop other alarms.
                 self.problems.append(f"a query failed: {error.message}")
             self.problems += reader.problems
+            self.limits_hit += reader.limits_hit
 
-    async def add_samples(self, needed: Collection[AlarmCondition]) -> None:
-        wanted = {
-            (name, readings.is_of_machines(when)): None
-            for when in needed
-            if (quantity := readings.quantity_of(when))
-            for source in quantity.sources
-            for name in source.names
-        }
-        machines: dict[str, list[LatestSample]] = defaultdict(list)
+    async def add_samples(self, needed: Needed, held: HeldSamples) -> None:
+        interval = self._interval
+        of_machines: dict[str, set[str]] = defaultdict(set)
+        of_processes: dict[str, set[str]] = defaultdict(set)
+        has_placement = False
+        for when, services in needed.items():
+            is_of_machines, quantity = readings.is_of_machines(when), readings.quantity_of(when)
+            has_placement |= is_of_machines and (when.on != "machine" or {*services} != {EVERY})
+            for name in quantity.names if quantity else ():
+                (of_machines if is_of_machines else of_processes)[name].update(services)
+        if of_machines:
+            focus = {"names": list(of_machines), "has_placement": has_placement}
+            for each in (await self._query(queries.MachinesQuery, _PLACEMENT_MS, focus)).machines:
+                interval.machines[each.machine] = sender_of(each.samples, interval.end_ms)
+                interval.placement[each.machine] = each.services
         processes: dict[Subject, list[LatestSample]] = defaultdict(list)
-        for name, is_of_machines in wanted:
-            fields = {"name": name, "top": _SERIES_MAX}
-            if is_of_machines:
-                found = await self._query(queries.MachinesQuery, _PLACEMENT_MS, **fields)
-                for each in found.machines:
-                    machines[each.machine] += [e for e in each.samples if e.name == name]
-                    self._interval.placement[each.machine] = each.services
-            else:
-                for one in (await self._query(queries.RuntimesQuery, _HELD_MS, **fields)).runtimes:
-                    processes[one.service, one.instance] += [
-                        e for e in one.samples if e.name == name
-                    ]
-        self._interval.machines = {key: self._sender(each) for key, each in machines.items()}
-        self._interval.processes = {key: self._sender(each) for key, each in processes.items()}
-
-    def _sender(self, samples: Sequence[LatestSample]) -> SampleSender:
-        end_ms = self._interval.end_ms
-        held = [each for each in samples if each.time_ms >= end_ms - _HELD_MS]
-        return SampleSender(
-            readings_of((each.name, each.labels, each.value) for each in held),
-            {each.name for each in held if each.time_ms >= end_ms - STEP_S * 1000},
-        )
+        window_ms = held.begin(of_processes, interval.end_ms)
+        for is_for_all, names in grouped(of_processes, lambda e: EVERY in of_processes[e]).items():
+            named = set() if is_for_all else {e for name in names for e in of_processes[name]}
+            focus = {"names": names, "services": sorted(named)}
+            for one in (await self._query(queries.RuntimesQuery, window_ms, focus)).runtimes:
+                processes[one.service, one.instance] += [e for e in one.samples if e.name in names]
+        interval.processes = held.add(processes, interval.end_ms, is_complete=not self.problems)
 
     async def _query(
-        self, kind: type[queries.TelemetryQuery[A]], window_ms: int, **fields: object
+        self,
+        kind: type[queries.TelemetryQuery[A]],
+        window_ms: int,
+        focus: Mapping[str, Any] | None = None,
+        /,
+        **fields: object,
     ) -> A:
         since, until = self._interval.end_ms - window_ms, self._interval.end_ms
         scope = {"namespace": self._namespace, "since": str(since), "until": str(until)}
-        answer = await self._ask(kind.model_validate(scope | fields))
+        answer = await self._ask(
+            kind.model_validate(scope | fields).focused(is_whole=True, **focus or {})
+        )
         self.problems += [f"the data of collector {each.id} is missing" for each in answer.missing]
-        if answer.more:
-            what = f"{fields['by']}s" if "by" in fields else kind.kind
-            self.problems.append(f"only {fields['top']} {what} of a namespace are evaluated")
         return answer

@@ -96,7 +96,13 @@ def _operation(
             elif audited:
                 call.note(call.request.name, action=audited)
             encoded = answer.model_dump_json().encode()
-            if len(encoded) > (most := limits.FRAME_BODY_BYTES_MAX - 16):
+            most = limits.FRAME_BODY_BYTES_MAX - 16
+            while (
+                len(encoded) > most and isinstance(answer, bodies.AlarmOverview) and answer.alarms
+            ):
+                answer = answer.cut(len(answer.alarms) * 3 // 4)
+                encoded = answer.model_dump_json().encode()
+            if len(encoded) > most:
                 raise LimitExceededError(
                     f"the answer exceeds {most} bytes: name a service", limit=most
                 )

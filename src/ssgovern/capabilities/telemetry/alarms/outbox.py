@@ -3,8 +3,8 @@
     waiting -> sending -> sent | failed | unknown | waiting          waiting <-> silenced
 
 Invariants: a message is sent only after the ledger has stored it as `sending`; it returns to
-`waiting` only if it did not arrive, or if its receiver accepts repeats; each receiver gets its
-events in order, and nothing while it has asked to wait.
+`waiting` only if it did not arrive, or if its receiver accepts repeats; each receiver gets the
+events of one alarm in order, and nothing while it has asked to wait.
 """
 
 from __future__ import annotations
@@ -14,12 +14,15 @@ from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import (
+    LEVELS,
     AlarmEvent,
+    AlarmKey,
     AlarmLedger,
     AlarmMessage,
     AlarmSilence,
     Sendable,
 )
+from ssgovern.capabilities.telemetry.rooms import in_turns
 
 _PAUSE_MS_MIN, _PAUSE_MS_MAX = 10_000, 600_000
 _WAIT_S_MAX = 3_600
@@ -78,7 +81,7 @@ def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[Sendable]]:
     batches: dict[str, list[Sendable]] = {}
     waiting = [each for each in _with_notices(ledger) if each[1].status == "waiting"]
     pausing = {message.receiver for _, message in waiting if now_ms < message.next_ms}
-    for event, message in waiting:
+    for event, message in _urgent_first(waiting):
         name = message.receiver
         if name in pausing or len(batches.get(name, ())) == limits.ALARMS_BATCH_MAX:
             continue
@@ -86,6 +89,26 @@ def claim(ledger: AlarmLedger, now_ms: int) -> dict[str, list[Sendable]]:
         message.attempts += 1
         batches.setdefault(name, []).append(event)
     return batches
+
+
+def _urgent_first(
+    waiting: list[tuple[Sendable, AlarmMessage]],
+) -> list[tuple[Sendable, AlarmMessage]]:
+    """Order messages by level. Within a level, namespaces and their services take turns."""
+    # The events of one alarm share a rank, even if its level was edited between them.
+    ranks: dict[AlarmKey, int] = {
+        event.key: LEVELS.index(event.level)
+        for event, _ in waiting
+        if isinstance(event, AlarmEvent)
+    }
+
+    def rank(pair: tuple[Sendable, AlarmMessage]) -> int:
+        return ranks[pair[0].key] if isinstance(pair[0], AlarmEvent) else LEVELS.index("warning")
+
+    if len(waiting) > limits.ALARMS_BATCH_MAX:
+        waiting = in_turns(waiting, lambda each: (each[0].namespace, each[0].service, rank(each)))
+        waiting = in_turns(waiting, lambda each: (each[0].namespace, rank(each)))
+    return sorted(waiting, key=rank)
 
 
 def settle(
@@ -128,14 +151,14 @@ def is_unsent(event: Sendable) -> bool:
 
 
 def trim(ledger: AlarmLedger, events_max: int) -> None:
-    """Drop old events from the ledger to keep it within `events_max`.
+    """Drop the oldest events beyond `events_max`.
 
-    Events without an unsent message are dropped first, oldest first. The first event of an open
-    episode is never dropped.
+    The first event of an open episode is never dropped. Events with an unsent message are dropped
+    only beyond `ALARMS_STORED_MAX` of them, the lowest level first.
     """
     open_episodes = {each.episode for each in ledger.alarms}
-    droppable = sorted(
-        (is_unsent(event), event.id) for event in ledger.events if event.id not in open_episodes
-    )
-    dropped = {id_ for _, id_ in droppable[: max(0, len(ledger.events) - events_max)]}
+    others = [each for each in reversed(ledger.events) if each.id not in open_episodes]
+    unsent = sorted(filter(is_unsent, others), key=lambda each: LEVELS.index(each.level))
+    dropped = {each.id for each in others[events_max:] if not is_unsent(each)}
+    dropped |= {each.id for each in unsent[limits.ALARMS_STORED_MAX :]}
     ledger.events = [each for each in ledger.events if each.id not in dropped]

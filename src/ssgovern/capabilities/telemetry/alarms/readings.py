@@ -64,13 +64,18 @@ class AlarmReading(NamedTuple):
     value: float
     newest: float | None
     instances: int = 0
+    is_floor: bool = False
+    """Whether the true value may be any amount higher."""
 
 
-class SampleSender(NamedTuple):
+@dataclass(slots=True)
+class SampleSender:
     """The latest samples of a machine or a process, and the names of those from this interval."""
 
     readings: Readings
     fresh: Collection[str]
+    computed: dict[int, tuple[str, float] | None] = field(default_factory=dict)
+    """For the `id` of each quantity that was read, the name of its sample and its value."""
 
 
 @dataclass(slots=True)
@@ -112,7 +117,12 @@ def windows_s(when: AlarmCondition) -> Sequence[int]:
 
 def without_threshold(when: AlarmCondition) -> AlarmCondition:
     """Return the part of a condition that determines its readings."""
-    return replace(when, above=None, below=None)
+    return replace(when, above=0.0 if is_raised_by_ended_series(when) else None, below=None)
+
+
+def is_raised_by_ended_series(when: AlarmCondition) -> bool:
+    """Whether the last value of a process that was replaced could meet a condition falsely."""
+    return when.metric == "gauge" and when.stat == "sum" and when.above is not None
 
 
 def is_of_machines(when: AlarmCondition) -> bool:
@@ -238,10 +248,12 @@ def _over(
 
 
 def _sampled(quantity: Quantity, sender: SampleSender) -> AlarmReading | None:
-    source, value = quantity.source(sender.readings), quantity.value(sender.readings)
-    if source is None or value is None:
+    if id(quantity) not in sender.computed:
+        sender.computed[id(quantity)] = quantity.named_value(sender.readings)
+    if (found := sender.computed[id(quantity)]) is None:
         return None
-    return AlarmReading(value, value if source.names[0] in sender.fresh else None)
+    name, value = found
+    return AlarmReading(value, value if name in sender.fresh else None)
 
 
 def _combined(
@@ -253,6 +265,9 @@ def _combined(
         grouped[subject].append(reading)
     found = {}
     for subject, some in grouped.items():
+        if len(some) == 1:
+            found[subject] = AlarmReading(some[0].value, some[0].newest, 1)
+            continue
         fresh = [each.newest for each in some if each.newest is not None]
         value = combine([each.value for each in some])
         found[subject] = AlarmReading(value, combine(fresh) if fresh else None, len(some))

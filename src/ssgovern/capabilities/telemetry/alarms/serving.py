@@ -18,6 +18,7 @@ from ssgovern.capabilities.telemetry.alarms import LEDGER, NOTICES, SILENCES, bo
 from ssgovern.capabilities.telemetry.alarms.items import change_record, read_item, read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
+    LEVELS,
     AlarmLedger,
     AlarmSilence,
     Notice,
@@ -41,7 +42,6 @@ from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 SILENCING = "write"
 """The right needed to silence an alarm."""
 _PHASES = ("firing", "clearing", "pending", "no-data")
-_LEVELS = ("critical", "warning", "info")
 _FAILURES_MS = 3_600_000
 _CHANGE_MS = 10_000
 _NOBODY = "no collector evaluates the alarms now, so they may be out of date: start a collector"
@@ -77,6 +77,8 @@ class AlarmOperations:
             for each in ledger.holds
             if each.problem and is_shown(each.namespace, each.service)
         ]
+        if count := ledger.unlisted.get(query.namespace):
+            problems.append(f"{count} less urgent alarms are evaluated and sent, but not listed")
         sendables: list[Sendable] = [*ledger.events, *ledger.notices]
         latest = {
             message.receiver: message
@@ -106,6 +108,12 @@ class AlarmOperations:
         found = [e for e in found if e.namespace in names and filters[e.namespace](*e.key[:2])]
         return self._shown(found, await self._silences()) if found else []
 
+    async def is_complete(self) -> bool:
+        """Whether a collector evaluates the alarms in time, and no limit hides data from them."""
+        ledger = await self._ledger()
+        is_evaluated = not ledger.rules or bool(await self._evaluator(ledger))
+        return is_evaluated and not (ledger.is_late or ledger.limits_hit or ledger.unlisted)
+
     def _shown(
         self, alarms: Iterable[TrackedAlarm], silences: Sequence[AlarmSilence]
     ) -> list[bodies.ShownAlarm]:
@@ -120,7 +128,7 @@ class AlarmOperations:
             for each in alarms
             if each.progress.phase != "ok"
         ]
-        shown.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), _LEVELS.index(e.level)))
+        shown.sort(key=lambda e: (not e.is_open, _PHASES.index(e.phase), LEVELS.index(e.level)))
         return shown
 
     async def history(self, query: bodies.AlarmHistoryQuery) -> bodies.AlarmHistory:
@@ -176,8 +184,14 @@ class AlarmOperations:
 
         def add(silences: list[AlarmSilence]) -> AlarmSilence:
             self._check_right(added)
-            if len(silences) >= (most := limits.ALARMS_SILENCES_MAX):
-                raise LimitExceededError(f"there are {most} silences: end one first", limit=most)
+            own = [each for each in silences if each.namespace == added.namespace]
+            for some, most in (
+                (own, limits.ALARMS_SILENCES_MAX),
+                (silences, limits.ALARMS_ALL_SILENCES_MAX),
+            ):
+                if len(some) >= most:
+                    message = f"there are {most} silences: end one first"
+                    raise LimitExceededError(message, limit=most)
             if added not in silences:
                 silences.append(added)
             return added

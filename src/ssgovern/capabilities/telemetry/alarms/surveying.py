@@ -111,7 +111,10 @@ class ClusterSurvey:
     async def _alarms(self) -> list[Finding]:
         registry = await self._context.cluster.registry(LEDGER.namespace)
         ledger = await read_record(registry, LEDGER, AlarmLedger)
-        return [about_collector("collector-late", ledger.evaluator)] if ledger.is_late else []
+        findings = [about_collector("collector-late", ledger.evaluator)] if ledger.is_late else []
+        if detail := "; ".join(ledger.limits_hit):
+            findings.append(about_collector("collector-limit", ledger.evaluator, detail))
+        return findings
 
     async def _gateways(self) -> list[Finding]:
         cluster = self._context.cluster

@@ -8,7 +8,8 @@ if it is turned off.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from bisect import bisect_left
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -26,7 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     TrackedAlarm,
     WatchedRule,
 )
-from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, IntervalData, Subject
+from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, IntervalData
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text, own_metric_text, span_text
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
@@ -84,10 +85,15 @@ def evaluate(
     alarms = {each.key: each for each in ledger.alarms}
     # A rule that names one service gets an alarm even if that service has reported nothing.
     named = [(*key, "") for key, rule in in_force.items() if key[1] != EVERY and _is_whole(rule)]
+    tracked = Counter(key[0] for key in alarms)
     for key in (*named, *found, *ledger.expected):
-        if key not in alarms and len(alarms) < limits.ALARMS_MAX:
+        if key not in alarms and (
+            len(alarms) < limits.ALARMS_MAX
+            or (key[:3] in in_force and not key[3])
+            or _is_urgent(in_force.get(rules.key_of(key)), found.get(key), tracked[key[0]])
+        ):
             alarms[key] = _new_alarm(key, end_ms)
-    room = limits.ALARMS_OPEN_MAX - sum(each.progress.is_open for each in ledger.alarms)
+            tracked[key[0]] += 1
     ledger.alarms, ledger.expected, ledger.through_ms = [], [], end_ms
     for key, alarm in alarms.items():
         rule_key, progress, reading = rules.key_of(key), alarm.progress, found.get(key)
@@ -104,7 +110,7 @@ def evaluate(
         if skipped_s and progress.streak_s and reading and not _is_fading(rule.when, reading):
             # A reading is evidence only for the skipped time that its window covers.
             progress.streak_s += min(skipped_s, _covered_s(rule.when))
-        room -= _advance(ledger, alarm, rule, reading, now_ms, may_fire=room > 0) == "firing"
+        _advance(ledger, alarm, rule, reading, now_ms)
         ledger.alarms.append(alarm)
         if progress.phase != "no-data":
             measured.add(rule_key)
@@ -113,6 +119,13 @@ def evaluate(
             ledger.expected.append(key)
     del ledger.expected[limits.ALARMS_STORED_MAX :]
     return measured
+
+
+def _is_urgent(rule: AlarmRule | None, reading: AlarmReading | None, in_namespace: int) -> bool:
+    """Whether a new alarm is tracked although there are `ALARMS_MAX` already."""
+    if rule is None or reading is None or not _is_met(rule.when, reading.value):
+        return False
+    return rule.level == "critical" or in_namespace < limits.ALARMS_MAX
 
 
 def _fits(alarm: TrackedAlarm, rule: AlarmRule) -> bool:
@@ -136,18 +149,23 @@ def _new_alarm(key: AlarmKey, now_ms: int) -> TrackedAlarm:
 def _readings(
     rules: AlarmRules, in_force: Mapping[RuleKey, AlarmRule], data: Mapping[str, IntervalData]
 ) -> dict[AlarmKey, AlarmReading]:
-    computed: dict[tuple[str, AlarmCondition], dict[Subject, AlarmReading]] = {}
+    computed: dict[tuple[str, AlarmCondition], dict[str, dict[str, AlarmReading]]] = {}
     found: dict[AlarmKey, AlarmReading] = {}
     for rule_key, rule in in_force.items():
         (namespace, wanted, name), when = rule_key, rule.when
         alike = namespace, readings.without_threshold(when)
         if alike not in computed:
-            computed[alike] = readings.read(when, data[namespace])
+            computed[alike] = defaultdict(dict)
+            for (service, subject), reading in readings.read(when, data[namespace]).items():
+                computed[alike][service][subject] = reading
         is_for_each = wanted == EVERY and when.on != "machine"
-        for (service, subject), reading in computed[alike].items():
-            key = namespace, service, name, subject
-            if service == wanted or (is_for_each and rules.key_of(key) == rule_key):
-                found[key] = reading
+        bound = when.above or when.below or 0.0
+        for service in computed[alike] if is_for_each else [wanted]:
+            for subject, reading in computed[alike].get(service, {}).items():
+                key = namespace, service, name, subject
+                is_decisive = not reading.is_floor or reading.value > bound
+                if is_decisive and rules.key_of(key) == rule_key:
+                    found[key] = reading
     return found
 
 
@@ -157,9 +175,7 @@ def _advance(
     rule: AlarmRule,
     reading: AlarmReading | None,
     now_ms: int,
-    *,
-    may_fire: bool,
-) -> AlarmChange | None:
+) -> None:
     when, before = rule.when, alarm.progress.phase
     is_met = None if reading is None else _is_met(when, reading.value)
     # A count of instances is of this moment, not of a past interval, so the first spans no time.
@@ -168,7 +184,7 @@ def _advance(
     change = machine.advance(
         alarm.progress,
         is_met,
-        for_s if may_fire else math.inf,
+        for_s,
         rule.clear_after_s,
         is_fading=reading is not None and _is_fading(when, reading),
         over_s=when.over_s,
@@ -177,7 +193,7 @@ def _advance(
     if phase != before:
         alarm.since_ms = max(ledger.through_ms, now_ms) if is_live else ledger.through_ms
     if phase == "ok" and change is None:
-        return None
+        return
     alarm.level, alarm.metric, alarm.hint = rule.level, _metric(when), rule.hint[:_HINT_CHARS_MAX]
     alarm.on = when.on if alarm.subject else ""
     word, bound = ("below", when.below or 0.0) if when.above is None else ("above", when.above)
@@ -188,7 +204,6 @@ def _advance(
         alarm.value, alarm.scale_out = None, 0
     if change is not None:
         _announce(ledger, alarm, change, rule.tell)
-    return change
 
 
 def _metric(when: AlarmCondition) -> str:
@@ -236,7 +251,8 @@ def _announce(
 
     Later events of an episode go to the same receivers as its first event.
     """
-    first = next((each for each in ledger.events if each.id == alarm.episode), None)
+    at = bisect_left(ledger.events, alarm.episode, key=lambda each: each.id)
+    first = next((each for each in ledger.events[at : at + 1] if each.id == alarm.episode), None)
     time_ms = max(ledger.through_ms, alarm.since_ms if alarm.metric == "instances" else 0)
     event = ledger.add_event(alarm, time_ms, change=change, detail=detail)
     if first is not None:
@@ -253,18 +269,21 @@ def remind(ledger: AlarmLedger, rules: AlarmRules) -> None:
 
     The history keeps only the latest reminder of an episode.
     """
+    episodes, earlier = defaultdict[int, list[AlarmEvent]](list), set[int]()
+    for event in ledger.events:
+        episodes[event.episode].append(event)
     for alarm in (each for each in ledger.alarms if each.progress.phase == "firing"):
         remind_ms = rules.alarms[rules.key_of(alarm.key)].remind_s * 1000
         if not 0 < remind_ms <= ledger.through_ms - (alarm.announced_ms or alarm.since_ms):
             continue
-        episode = [each for each in ledger.events if each.episode == alarm.episode]
+        episode = episodes[alarm.episode]
         statuses = {message.status for each in episode for message in each.messages}
         if statuses and statuses.isdisjoint(("waiting", "sending", "silenced")):
-            earlier = {each.id for each in episode if each.is_reminder}
-            ledger.events = [each for each in ledger.events if each.id not in earlier]
+            earlier |= {each.id for each in episode if each.is_reminder}
             reminder = _announce(ledger, alarm, "firing", ())
             reminder.is_reminder, reminder.recent_changes = True, episode[0].recent_changes
             reminder.lacks_changes = episode[0].lacks_changes
+    ledger.events = [each for each in ledger.events if each.id not in earlier]
 
 
 def watched_rules(

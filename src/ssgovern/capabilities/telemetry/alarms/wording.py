@@ -89,8 +89,12 @@ _SENTENCES = {
     "only {} alarms are evaluated: narrow the rules for `*`": (
         "只对 {} 个告警求值：请缩小 `*` 规则的范围"
     ),
-    "only {} {} of a namespace are evaluated": "每个命名空间只对 {} 个对象（{}）求值",
-    "{} alarms are open: further ones stay pending": "已有 {} 个告警未恢复：更多告警保持待触发",
+    "too many {} to evaluate each by itself: {}": "对象（{}）过多，无法逐个求值：{}",
+    "{} less urgent alarms are evaluated and sent, but not listed": (
+        "另有 {} 个较不紧急的告警照常求值和发送，但未列出"
+    ),
+    "the {} of {} lies beyond its last bucket, so it may be higher than it reads: add larger"
+    " buckets": "{}（{}）超出了最后一个桶，实际值可能更高：请添加更大的桶",
     "only {} rules are listed; all are evaluated": "只列出 {} 条规则，但全部都会求值",
     "alarms hold {} switches: further ones are not thrown": "告警已占用 {} 个开关：不再打开更多",
 }

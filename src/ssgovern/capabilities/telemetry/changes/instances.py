@@ -36,7 +36,7 @@ from ssgovern.capabilities.telemetry.changes.versions import (
 )
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQuery, TopologyQuery
 from ssgovern.client.operating.observed import Event, EventFilter, EventKind
-from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.model.copies import home_site
 
 AskTelemetry = Callable[[TelemetryQuery[Any]], Awaitable[Any]]
@@ -47,45 +47,82 @@ _ACTIONS = (EventKind.UPDATED, EventKind.UNHEALTHY, EventKind.OUT_OF_SERVICE, Ev
 _LOOKED_BACK_MS = 3_600_000
 _FINE_STEP_MS, _FINE_RANGE_MS = 60_000, 6 * 3_600_000
 """Collectors answer in steps of under a minute only for a range up to this length."""
+_LEAD_MS = 900_000
+"""The calls of this time before a new version show which version is the older one."""
 _SAME_START_MS = 60_000
 _SAME_ACTION_MS = 10_000
 _NAMED_MAX = 3
 _COMMANDS_MAX = 10
 _EDGES_MAX = 2_000
+_INTERFACES = ("providers:", "consumers:")
+"""Dubbo registers a service with such a name for each interface of an application."""
 
 
-async def from_registry(cluster_client: ClusterClient, scope: ChangeScope) -> SystemChanges:
-    """Return the operators' actions, and the start of each version that still runs."""
+async def from_registry(
+    cluster_client: ClusterClient, scope: ChangeScope, limit: int, reach: Reach | None
+) -> SystemChanges:
+    """Return the operators' actions, and the latest starts of versions that still run."""
     registry = await cluster_client.registry(scope.namespace)
     text = scope.services[0] if len(scope.services) == 1 else ""
-    pages = [
-        await cluster_client.events_of(
-            scope.namespace,
-            EventFilter(kinds, text, scope.since_ms, scope.until_ms),
-            limits.CHANGES_WAIT_MS,
-        )
-        for kinds in (_STARTS, _ACTIONS)
-    ]
-    starts, actions = (
-        [e for e in page.events if e.key and scope.covers(e.key.service, e.time_ms)]
-        for page in pages
-    )
-    found: list[SystemChange] = []
-    started = dict.fromkeys(each.key for each in reversed(starts) if each.key)
-    of_copies = (e.key for e in reversed(actions) if e.key and e.instance_id.startswith("copy-"))
+    missing: list[str] = []
+
+    async def events(kinds: tuple[EventKind, ...], until_ms: int) -> tuple[list[Event], int]:
+        """Return a page of events, and the `until_ms` of the next older page or 0."""
+        wanted = EventFilter(kinds, text, scope.since_ms, until_ms)
+        page = await cluster_client.events_of(scope.namespace, wanted, limits.CHANGES_WAIT_MS)
+        missing.extend(why for _, why in page.failed)
+        own = [e for e in page.events if e.key and scope.covers(e.key.service, e.time_ms)]
+        is_full = len(page.events) == node_limits.EVENTS_PAGE_MAX
+        return own, min(page.events[0].time_ms + 1, until_ms - 1) if is_full else 0
+
+    deployments: dict[ServiceKey, list[SystemChange]] = {}
     sites: dict[str, str] = {}
-    for key in list(started | dict.fromkeys(of_copies))[: limits.CHANGES_SERVICES_MAX]:
+    seen = set[ServiceKey]()
+
+    async def look_up(key: ServiceKey) -> list[Instance]:
         instances = await registry.get(key.service, group=key.group)
-        sites |= {each.id: site for each in instances if (site := home_site(each.metadata))}
-        if key in started:
-            found += started_versions(key, [each for each in instances if each.id not in sites])
+        sites.update({each.id: site for each in instances if (site := home_site(each.metadata))})
+        return [each for each in instances if each.id not in sites]
+
+    until_ms, is_cut = scope.until_ms, False
+    for _ in range(node_limits.EVENTS_MAX // node_limits.EVENTS_PAGE_MAX):
+        starts, until_ms = await events(_STARTS, until_ms)
+        for key in (each.key for each in reversed(starts) if each.key and each.key not in seen):
+            if is_cut := len(deployments) > limit or len(seen) >= limits.CHANGES_LOOK_UPS_MAX:
+                break
+            if reach is None or reach.matches(key):
+                seen.add(key)
+                _add_starts(deployments, key, await look_up(key), scope)
+        if is_cut or until_ms <= 0:
+            break
+    actions, older_ms = await events(_ACTIONS, scope.until_ms)
+    for key in dict.fromkeys(e.key for e in actions if e.key and e.instance_id.startswith("copy-")):
+        await look_up(key)
+    found = [each for some in deployments.values() for each in some]
     found += operators_actions(actions, sites)
-    is_cut = any(len(page.events) == node_limits.EVENTS_PAGE_MAX for page in pages)
-    return SystemChanges(
-        changes=found,
-        more=is_cut or len(started) > limits.CHANGES_SERVICES_MAX,
-        missing=[why for page in pages for _, why in page.failed],
-    )
+    return SystemChanges(changes=found, more=is_cut or bool(until_ms or older_ms), missing=missing)
+
+
+def _add_starts(
+    deployments: dict[ServiceKey, list[SystemChange]],
+    key: ServiceKey,
+    instances: Sequence[Instance],
+    scope: ChangeScope,
+) -> None:
+    """Add a service's deployments. A Dubbo application gets one for all of its interfaces."""
+    is_interface = key.service.startswith(_INTERFACES) and not scope.services
+    owners: dict[str, list[Instance]] = {}
+    for each in instances:
+        application = each.metadata.get("application") if is_interface else ""
+        owners.setdefault(application or key.service, []).append(each)
+    for name, own in owners.items():
+        if name == key.service:
+            if found := [e for e in started_versions(key, own) if scope.covers(name, e.time_ms)]:
+                deployments[key] = found
+        elif scope.covers(name, started_ms := min(each.registered_at_ms for each in own)):
+            owner = key._replace(service=name)
+            change = _deployment("start", owner, "", started_ms)
+            deployments.setdefault(owner, [change.model_copy(update={"path": service_url(key)})])
 
 
 def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator[SystemChange]:
@@ -157,7 +194,9 @@ def _updates(key: ServiceKey, ids: Sequence[str], option: str) -> str:
     return "; ".join(lines) if len(ids) <= _COMMANDS_MAX else ""
 
 
-async def from_calls(ask: AskTelemetry, scope: ChangeScope) -> SystemChanges:
+async def from_calls(
+    ask: AskTelemetry, scope: ChangeScope, limit: int = limits.CHANGES_MAX
+) -> SystemChanges:
     """Return the first calls of versions that had none shortly before, and the rollbacks."""
     length_ms = max(scope.until_ms - scope.since_ms, _LOOKED_BACK_MS)
     during = query_range(scope.namespace, scope.since_ms, scope.until_ms)
@@ -166,33 +205,44 @@ async def from_calls(ask: AskTelemetry, scope: ChangeScope) -> SystemChanges:
     found: list[SystemChange] = []
     missing: list[MissingCollector] = []
 
-    async def versions(times: dict[str, Any]) -> tuple[int, set[tuple[str, str]]]:
-        graph = await ask(TopologyQuery(**times, around=around, layers=True, top=_EDGES_MAX))
+    async def versions(times: dict[str, Any]) -> tuple[int, dict[tuple[str, str], int]]:
+        """Return the start of the range, and the first call of each service's versions."""
+        query = TopologyQuery(**times, around=around, layers=True, top=_EDGES_MAX)
+        graph = await ask(query.focused(is_counting=True, is_whole=True, services=scope.services))
         missing.extend(graph.missing)
-        pairs = {(edge.callee, each.version) for edge in graph.edges for each in edge.layers}
-        return graph.since_ms, {each for each in pairs if each[1]}
+        layers = ((edge.callee, each) for edge in graph.edges for each in edge.layers)
+        return graph.since_ms, {(name, e.version): e.first_ms for name, e in layers if e.version}
 
     async def steps_in(name: str, since_ms: int, until_ms: int) -> list[VersionStep]:
         times = query_range(scope.namespace, since_ms, until_ms)
-        answer = await ask(CallSeriesQuery(**times, service=name, by="version", points=1_000))
+        query = CallSeriesQuery(**times, service=name, by="version", points=1_000)
+        answer = await ask(query.focused(is_counting=True))
         missing.extend(answer.missing)
         return [each for each in steps_of(answer) if each.start_ms < scope.until_ms]
 
-    since_ms, new = await versions(during)
-    counts = Counter(name for name, _ in new)
+    since_ms, first_ms = await versions(during)
+    new, counts = set(first_ms), Counter(name for name, _ in first_ms)
     if new and since_ms > 0:
-        new -= (await versions(query_range(scope.namespace, since_ms - length_ms, since_ms)))[1]
-    names = [*sorted(name for name, _ in new), *sorted(e for e in counts if counts[e] > 1)]
+        _, earlier = await versions(query_range(scope.namespace, since_ms - length_ms, since_ms))
+        new -= earlier.keys()
+    latest = sorted(first_ms, key=lambda each: (-first_ms[each], each not in new, each))
+    names = [each[0] for each in latest if each in new or counts[each[0]] > 1]
     services = [name for name in dict.fromkeys(names) if scope.covers(name, scope.since_ms)]
+    searched = 0
     for name in services[: limits.CHANGES_SERVICES_MAX]:
-        steps = await steps_in(name, scope.since_ms, scope.until_ms)
+        if len(found) >= limit:
+            break
+        searched += 1
         own = {version for each, version in new if each == name}
+        # Calls cannot move before a second version appears.
+        began_ms = min(first_ms[name, e] for e in own) if 0 < len(own) >= counts[name] - 1 else 0
+        steps = await steps_in(name, max(scope.since_ms, began_ms - _LEAD_MS), scope.until_ms)
         if steps and (step_ms := steps[0].end_ms - steps[0].start_ms) > _FINE_STEP_MS:
             steps = await _refined(partial(steps_in, name), steps, step_ms)
         key = ServiceKey(scope.namespace, DEFAULT_GROUP, name)
         # Newest first, which decides the order of two moves in the same step.
         found += [_moved(key, each, scope.until_ms) for each in moves(steps, own)][::-1]
-    more = len(services) > limits.CHANGES_SERVICES_MAX
+    more = len(services) > searched
     reasons = [f"data of {each.id} is missing: {each.reason}" for each in missing]
     return SystemChanges(changes=found, more=more, missing=reasons)
 

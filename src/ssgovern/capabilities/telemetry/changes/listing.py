@@ -84,7 +84,8 @@ async def list_changes(
 
     async def add_callees() -> SystemChanges:
         times = instances.query_range(query.namespace, since_ms, until_ms)
-        near = await ask(TopologyQuery(**times, around=query.service, top=_CALLEES_MAX))
+        around = TopologyQuery(**times, around=query.service, top=_CALLEES_MAX)
+        near = await ask(around.focused(services=[query.service], is_whole=True))
         services.extend(each.callee for each in near.edges if each.caller == query.service)
         # A callee is no less suspect because nothing counts the calls to it.
         outcomes = await ask_clients(cluster_client, query.namespace, limits.CHANGES_WAIT_MS)
@@ -108,8 +109,8 @@ async def list_changes(
     )
     sources = [
         partial(_from_items, cluster_client, scope),
-        partial(instances.from_calls, ask, scope),
-        partial(instances.from_registry, cluster_client, scope),
+        partial(instances.from_calls, ask, scope, query.limit),
+        partial(instances.from_registry, cluster_client, scope, query.limit, rights.services),
     ]
     for _, source in with_component(lambda each: each.changes):
         sources.append(partial(_from_capability, source, cluster_client, scope))

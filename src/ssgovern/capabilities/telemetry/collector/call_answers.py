@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.collector.histograms import (
@@ -14,12 +14,14 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
     figures_of,
     grouped,
     one_view,
+    trouble_rank,
 )
 from ssgovern.capabilities.telemetry.collector.views import counted_once
-from ssgovern.capabilities.telemetry.ingest.batch import CallView
+from ssgovern.capabilities.telemetry.ingest.batch import CALLERS_VIEWS, CallView
 from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
+T = TypeVar("T")
 Pair = tuple[str, str]
 
 _PARTLY_SHARE, _PARTLY_CALLS_MIN = 0.8, 20
@@ -44,20 +46,36 @@ class MergedCalls(NamedTuple):
         return figures_of(tallies, seconds, cells=self.cells)
 
 
+def cut(
+    ordered: list[T], top: int, focus: queries.QueryFocus, rank: Callable[[T], Any]
+) -> tuple[list[T], dict[str, Any]]:
+    """Return the results to show, and the answer's fields about the others.
+
+    If not all results fit, those with the lowest `rank` come first.
+    """
+    if focus.is_whole or len(ordered) <= top:
+        return ordered, {"more": False}
+    return sorted(ordered, key=rank)[:top], {"more": True, "left_out": len(ordered) - top}
+
+
 def service_fields(calls: MergedCalls, query: queries.ServiceCallsQuery) -> dict[str, Any]:
     """Return the fields of a `ServiceCallsList`."""
     names = {name for each in calls.tallies for name in (each.caller, each.callee)}
-    found = _services(calls, names, query)
-    return {"services": found[: query.top], "more": len(found) > query.top}
+    received = grouped(calls.tallies, lambda each: each.callee)
+    shown, rest = cut(
+        _services(calls, names, query),
+        query.top,
+        query.focus,
+        lambda each: trouble_rank(received.get(each.service, ())),
+    )
+    return {"services": shown, **rest}
 
 
 def _services(
     calls: MergedCalls, names: Collection[str], query: queries.CallsQuery[Any]
 ) -> list[answers.ServiceCalls]:
     received = grouped(counted_once(calls.tallies, calls.step_s, query), lambda each: each.callee)
-    reporting = {
-        each.caller if CallView(each.view).is_callers else each.callee for each in calls.tallies
-    }
+    reporting = {e.caller if e.view in CALLERS_VIEWS else e.callee for e in calls.tallies}
     by_callee = grouped(calls.tallies, lambda each: each.callee)
     found = [
         answers.ServiceCalls(
@@ -101,14 +119,15 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
     weights = {pair: calls_in(some) - calls_in(named.get(pair, ())) for pair, some in edges.items()}
     hops = _hops(edges, query.around, query.depth) if query.around else dict.fromkeys(edges, 0)
     order = sorted(hops, key=lambda pair: (hops[pair], -weights[pair], pair))
-    shown = order[: query.top]
+    shown, rest = cut(order, query.top, query.focus, lambda e: (hops[e], trouble_rank(edges[e])))
+    ends = {name for pair in (pairs if query.focus.has_all_services else shown) for name in pair}
     return {
         "edges": [
             _less(_edge(calls, pair, edges[pair], layers=query.layers), named.get(pair, ()))
             for pair in shown
         ],
-        "services": _services(calls, {name for pair in shown for name in pair}, query),
-        "more": len(order) > len(shown),
+        "services": _services(calls, ends, query),
+        **rest,
     }
 
 
@@ -167,15 +186,21 @@ def _edge(
 ) -> answers.CallEdge:
     view = CallView(tallies[0].view)
     split = grouped(tallies, lambda each: (each.group, each.version)) if layers else {}
+    figures = calls.figures(tallies)
     return answers.CallEdge(
         caller=pair[0],
         callee=pair[1],
         side="caller" if view.is_callers else "callee",
         layers=[
-            answers.EdgeLayer(lane=lane, version=version, **calls.figures(split[lane, version]))
-            for lane, version in sorted(split)
+            answers.EdgeLayer(
+                lane=lane,
+                version=version,
+                first_ms=1000 * min(each.time_s for each in some),
+                **(calls.figures(some) if len(split) > 1 else figures),
+            )
+            for (lane, version), some in sorted(split.items())
         ],
-        **calls.figures(tallies),
+        **figures,
     )
 
 
@@ -184,24 +209,25 @@ def _edge(
 
 def _groups(
     calls: MergedCalls, query: queries.CallSeriesQuery | queries.BreakdownQuery
-) -> list[tuple[dict[str, Any], list[CallTally]]]:
-    """Return the fields that name each group, with its tallies; the busiest group first."""
+) -> tuple[list[tuple[dict[str, Any], list[CallTally]]], dict[str, Any]]:
+    """Like `cut`, for the groups of a query: the fields that name each, with its tallies."""
     is_instance = query.by == "instance"
     groups = grouped(
         counted_once(calls.tallies, calls.step_s, query),
         lambda each: (each.group, each.callee if is_instance else "", each.version),
     )
-    return [
+    ordered = [
         (dict(zip(("name", "service", "version"), key, strict=True)), groups[key])
         for key in sorted(groups, key=lambda key: (-calls_in(groups[key]), key))
     ]
+    return cut(ordered, query.top, query.focus, lambda each: trouble_rank(each[1]))
 
 
 def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[str, Any]:
     """Return the fields of a `CallSeriesList`."""
-    groups, step_s = _groups(calls, query), calls.step_s
+    (groups, rest), step_s = _groups(calls, query), calls.step_s
     series = []
-    for name, tallies in groups[: query.top]:
+    for name, tallies in groups:
         steps = grouped(tallies, lambda each: each.time_s // step_s * step_s)
         points = [
             answers.CallPoint(
@@ -212,11 +238,11 @@ def series_fields(calls: MergedCalls, query: queries.CallSeriesQuery) -> dict[st
         ]
         total = answers.CallFigures(**calls.figures(tallies))
         series.append(answers.CallsOverTime(**name, total=total, points=points))
-    return {"step_ms": step_s * 1000, "series": series, "more": len(groups) > query.top}
+    return {"step_ms": step_s * 1000, "series": series, **rest}
 
 
 def breakdown_fields(calls: MergedCalls, query: queries.BreakdownQuery) -> dict[str, Any]:
     """Return the fields of a `CallBreakdown`."""
-    groups = _groups(calls, query)
-    shown = [answers.NamedCalls(**n, **calls.figures(some)) for n, some in groups[: query.top]]
-    return {"groups": shown, "more": len(groups) > query.top}
+    groups, rest = _groups(calls, query)
+    shown = [answers.NamedCalls(**n, **calls.figures(some)) for n, some in groups]
+    return {"groups": shown, **rest}

@@ -18,6 +18,7 @@ from prometheus_client.core import (
 from prometheus_client.exposition import generate_latest
 from prometheus_client.registry import Collector
 
+from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import TelemetryTotals
 
 _SIDES = {
@@ -58,12 +59,13 @@ class _Families(Collector):
             f"{prefix}_call_seconds", f"Durations of the calls {which}.", labels=labels
         )
         bounds = [*map(str, self._totals.bounds_s), "+Inf"]
-        for each in self._totals.calls:
-            if each.side == side:
-                source = "spans" if each.from_spans else "sdk"
-                values = [self._namespace, source, *(getattr(each, name) for name in own)]
-                calls.add_metric(values, each.buckets[-1])
-                errors.add_metric(values, each.errors)
+        totals = [each for each in self._totals.calls if each.side == side]
+        for rank, each in enumerate(sorted(totals, key=lambda each: -each.buckets[-1])):
+            source = "spans" if each.from_spans else "sdk"
+            values = [self._namespace, source, *(getattr(each, name) for name in own)]
+            calls.add_metric(values, each.buckets[-1])
+            errors.add_metric(values, each.errors)
+            if side == "callee" or rank < limits.TELEMETRY_EDGE_HISTOGRAMS_MAX:
                 buckets = list(zip(bounds, each.buckets, strict=True))
                 durations.add_metric(values, buckets, each.seconds)
         yield from (calls, errors, durations)

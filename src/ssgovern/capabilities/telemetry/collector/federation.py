@@ -92,7 +92,10 @@ class Federation:
             partials, missing = await self._gather(query, question, reserve)
             if (second := await self._in_thread(follow_up, query, partials)) is not None:
                 changes = {"kind": second.kind, "query": second.model_dump(exclude_defaults=True)}
-                query, question = second, question.model_copy(update=changes)
+                query, question = (
+                    second,
+                    question.model_copy(update={**changes, "focus": second.focus}),
+                )
                 partials, also = await self._gather(query, question, reserve)
                 missing = list({each.id: each for each in missing + also}.values())
             return await self._in_thread(merged, query, partials, missing, self._wall_ms())
@@ -173,7 +176,8 @@ def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
         question = Question.model_validate_json(body)
         if question.kind not in QUERIES:
             raise UnsupportedTypeError(f"{NO_SUCH_QUERY} {question.kind!r}: upgrade it")
-        return QUERIES[question.kind].model_validate(question.query), question
+        query = QUERIES[question.kind].model_validate(question.query)
+        return query.focused(**dict(question.focus)), question
     except ValidationError as error:
         name = ".".join(map(str, error.errors()[0]["loc"]))[:100] or "body"
         raise InvalidArgumentError(

@@ -130,7 +130,7 @@ class OtlpForwarder:
                 ),
             ]
             if delivery.signal == "metrics" and "metrics" in self._signals:
-                self._lose("metrics", batch.items - batch.dropped["denied"])
+                self._lose("metrics", batch.items - batch.dropped.get("denied", 0))
         return [each for each in found if each.items and each.signal in self._signals]
 
     def offer(self, requests: Sequence[ForwardedRequest]) -> None:

@@ -8,7 +8,9 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import cache
 from itertools import accumulate
+from operator import mul
 from typing import Any, TypeVar
 
 from ssgovern.capabilities.telemetry.ingest.batch import CallView, middle_s
@@ -26,6 +28,8 @@ The same calls can be counted by several sources (the values of `CallView`), and
 relative to the source with the highest count. It is below 1 because callers and callees report at
 different times, so even complete sources differ a little.
 """
+_FAILING_SHARE, _SLOW_CELL = 0.02, -32
+"""The console's default bounds: 2 % of errors, and a p99 of 250 ms."""
 
 
 def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
@@ -41,12 +45,28 @@ def calls_in(tallies: Iterable[CallTally]) -> int:
     return sum(sum(each.counts) for each in tallies)
 
 
+def trouble_rank(tallies: Sequence[CallTally]) -> tuple[float, float]:
+    """Return a key that sorts failing calls first and then slow ones. It is equal for the rest."""
+    calls = calls_in(tallies) or 1
+    failed = sum(each.errors for each in tallies) / calls
+    slow = sum(
+        count
+        for each in tallies
+        if max(each.cells, default=_SLOW_CELL) >= _SLOW_CELL
+        for cell, count in zip(each.cells, each.counts, strict=True)
+        if cell >= _SLOW_CELL
+    )
+    return -failed if failed >= _FAILING_SHARE else 0, -slow / calls if 100 * slow > calls else 0
+
+
 def one_view(tallies: Sequence[CallTally], order: Sequence[CallView]) -> list[CallTally]:
     """Choose one source of the counts (a `CallView`), and return only its tallies.
 
     Several sources may count the same calls. The chosen source is the first in `order` that has
     counted nearly as many calls as the source with the most.
     """
+    if len(tallies) == 1:
+        return list(tallies)
     views = grouped(tallies, lambda each: each.view)
     calls = {view: calls_in(some) for view, some in views.items()}
     enough = NEARLY_ALL * max(calls.values(), default=0)
@@ -60,21 +80,25 @@ def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> 
     for tally in tallies:
         from_spans = from_spans or tally.view >= CallView.CALLER_SPANS
         errors += tally.errors
+        if not merged:
+            merged = dict(zip(tally.cells, tally.counts, strict=True))
+            continue
         for cell, count in zip(tally.cells, tally.counts, strict=True):
             merged[cell] = merged.get(cell, 0) + count
     order = sorted(merged)
-    running = list(accumulate(merged[cell] for cell in order))
+    counts = [merged[cell] for cell in order]
+    running = list(accumulate(counts))
     calls = running[-1] if running else 0
 
     def percentile_ms(percent: int) -> float:
         rank = -(-calls * percent // 100)
-        return _rounded(_middle_ms(order[bisect_left(running, rank)])) if calls else 0.0
+        return _shown_ms(order[bisect_left(running, rank)]) if calls else 0.0
 
     return {
         "calls": calls,
         "errors": errors,
         "rate": _rounded(calls / seconds),
-        "mean_ms": _rounded(sum(_middle_ms(cell) * merged[cell] for cell in order) / (calls or 1)),
+        "mean_ms": _rounded(sum(map(mul, map(_middle_ms, order), counts)) / (calls or 1)),
         **{f"p{percent}_ms": percentile_ms(percent) for percent in (50, 90, 95, 99)},
         "max_ms": percentile_ms(100),
         "from_spans": from_spans,
@@ -82,8 +106,14 @@ def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> 
     }
 
 
+@cache
 def _middle_ms(cell: int) -> float:
     return 1000.0 * middle_s(cell)
+
+
+@cache
+def _shown_ms(cell: int) -> float:
+    return _rounded(_middle_ms(cell))
 
 
 def _rounded(value: float) -> float:

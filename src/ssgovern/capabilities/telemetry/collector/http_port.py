@@ -23,6 +23,7 @@ from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
 from ssgovern.capabilities.telemetry.collector.responses import (
     NAMESPACE_HEADER,
+    encoded_response,
     response_of,
     statuses_of,
     token_in,
@@ -101,7 +102,8 @@ class CollectorApp:
         headers = headers_of(scope["headers"])
         # Remove extra slashes, because senders are often configured with an endpoint that ends in a
         # slash.
-        path = "/" + "/".join(filter(None, scope["path"].split("/")))
+        if (path := scope["path"]) not in _SIGNALS:
+            path = "/" + "/".join(filter(None, path.split("/")))
         try:
             sender = (scope.get("client") or ("",))[0]
             response = await self._answer(scope["method"], path, headers, receive, sender)
@@ -112,12 +114,12 @@ class CollectorApp:
         except Exception:
             log.exception("%s %.200s failed", scope["method"], path)
             response = text_response("internal error; see the collector's log", 500)
-        named = {
-            "content-type": response.media_type,
-            "content-length": str(len(response.body)),
-            **({"retry-after": "1"} if response.status == 503 else {}),
-        }
-        pairs = [(name.encode(), value.encode()) for name, value in named.items()]
+        pairs = [
+            (b"content-type", response.media_type.encode()),
+            (b"content-length", b"%d" % len(response.body)),
+        ]
+        if response.status == 503:
+            pairs.append((b"retry-after", b"1"))
         await send({"type": "http.response.start", "status": response.status, "headers": pairs})
         await send({"type": "http.response.body", "body": response.body})
 
@@ -132,11 +134,12 @@ class CollectorApp:
         if path in self._queries:
             self._membership.check_query_key(token, always=path == CHANGE_RECEIVER_PATH)
             return Response(200, await self._queries[path](await _body(receive)), JSON)
-        signal, is_json = _SIGNALS[path], _is_json(headers)
+        signal, media_type = _SIGNALS[path], _type(headers)
+        is_json = media_type == JSON
         encoding = headers.get("content-encoding", "identity").strip().lower()
         if encoding not in ("", "identity", "gzip", "deflate"):
             raise UnsupportedTypeError(f"the encoding {encoding[:40]!r} is not supported: use gzip")
-        if (is_json and signal == "report") or not (is_json or "protobuf" in _type(headers)):
+        if (is_json and signal == "report") or not (is_json or "protobuf" in media_type):
             raise UnsupportedTypeError(f"send the content type {PROTOBUF}, or {JSON} for OTLP")
         writable = await self._membership.writable(token)
         with self._intake.room(signal) as reserve:
@@ -149,18 +152,16 @@ class CollectorApp:
                 is_compressed=encoding in ("gzip", "deflate"),
                 sender=sender,
             )
-            response = response_of(signal, await self._intake.store(delivery))
+            stored = await self._intake.store(delivery)
         if is_json:
-            return Response(200, MessageToJson(response, indent=None).encode(), JSON)
-        return Response(200, response.SerializeToString(), PROTOBUF)
+            return Response(
+                200, MessageToJson(response_of(signal, stored), indent=None).encode(), JSON
+            )
+        return Response(200, encoded_response(signal, stored), PROTOBUF)
 
 
 def _type(headers: Mapping[str, str]) -> str:
     return headers.get("content-type", "").partition(";")[0].strip().lower()
-
-
-def _is_json(headers: Mapping[str, str]) -> bool:
-    return _type(headers) == JSON
 
 
 async def _body(receive: Receive, reserve: Callable[[int], None] | None = None) -> bytes:

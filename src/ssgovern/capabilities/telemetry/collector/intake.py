@@ -24,11 +24,18 @@ from ssgovern.errors import OverloadedError, SsGovernError
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
 """A commit with at least this many spans and log lines means that the collector is under load."""
+_REQUEST_WAIT_MS = 5
+"""A commit costs as much as dozens of small requests, so each of them delays the next by this."""
+_GROUP_REQUESTS_MAX = 2_048
+"""A longer queue is written in several commits, so that its first senders get their answers."""
+_SORTED_BYTES_MAX = 4 << 20
 _SILENCE_S = 0.06
 """The collector stops gathering requests for a commit when none has arrived for this long."""
+_TIMER_S = 0.002
+"""A shorter wait may end at once."""
 _GATHER_PAUSE_S = 1.0
 """Under load, the collector delays a commit to gather enough requests for one of DuckDB's row
-groups. If too few arrive in time, it does not try gathering again for this long.
+groups. If the requests stop arriving, it does not try gathering again for this long.
 """
 
 
@@ -48,6 +55,8 @@ class Intake:
         )
         self._arrived = asyncio.Event()
         self._requests = 0
+        self._awaited = 0.0
+        """The number of queued requests at which `_arrived` is set."""
         self._losses: Counter[LossName] = Counter()
         self._gather_from_s = 0.0
         self.queued_bytes = 0
@@ -67,7 +76,7 @@ class Intake:
                 self._requests > share * limits.TELEMETRY_REQUESTS_MAX
                 or self.queued_bytes + size_bytes > share * limits.TELEMETRY_QUEUE_BYTES_MAX
             ):
-                self.lose(LossName("", "", "requests", "overload"))
+                self.refuse()
                 raise OverloadedError("the collector's queue is full: retry later")
             self.queued_bytes += size_bytes
             reserved_bytes += size_bytes
@@ -85,7 +94,8 @@ class Intake:
         future: asyncio.Future[Stored | SsGovernError] = asyncio.get_running_loop().create_future()
         entry = delivery, future
         self._queue.append(entry)
-        self._arrived.set()
+        if self._has_enough():
+            self._arrived.set()
         try:
             outcome = await future
         except asyncio.CancelledError:
@@ -97,6 +107,10 @@ class Intake:
         if isinstance(outcome, SsGovernError):
             raise outcome
         return outcome
+
+    def refuse(self) -> None:
+        """Count a request for which there was no room."""
+        self.lose(LossName("", "", "requests", "overload"))
 
     def lose(self, name: LossName, count: int = 1) -> None:
         """Count items that never reached the writer."""
@@ -116,11 +130,14 @@ class Intake:
             if self._queue:
                 requests, records = await self._write_group()
                 await asyncio.sleep(began_s + limits.TELEMETRY_COMMIT_MS / 1000.0 - loop.time())
-                if records >= _LOADED_RECORDS and loop.time() >= self._gather_from_s:
+                wait_ms = min(requests * _REQUEST_WAIT_MS, limits.TELEMETRY_GATHER_SMALL_MS)
+                if records >= _LOADED_RECORDS:
+                    wait_ms = max(wait_ms, limits.TELEMETRY_GATHER_MS)
+                if loop.time() >= self._gather_from_s:
                     # Estimate how many requests fill a row group, assuming that the next requests
                     # are as large as the last ones.
-                    wanted = limits.TELEMETRY_ROW_GROUP_ROWS * requests / records
-                    await self._gather(wanted, began_s + limits.TELEMETRY_GATHER_MS / 1000.0)
+                    wanted = limits.TELEMETRY_ROW_GROUP_ROWS * requests / max(records, 1)
+                    await self._gather(min(wanted, _GROUP_REQUESTS_MAX), began_s + wait_ms / 1000.0)
             else:
                 self._arrived.clear()
                 with suppress(TimeoutError):
@@ -132,17 +149,23 @@ class Intake:
 
         Stop early at `due_s`, or if no request arrives for `_SILENCE_S`.
         """
-        loop, bytes_max = asyncio.get_running_loop(), limits.TELEMETRY_BODY_BYTES_MAX
-        try:
-            while len(self._queue) < requests and self.queued_bytes < bytes_max:
-                self._arrived.clear()
-                async with asyncio.timeout_at(min(due_s, loop.time() + _SILENCE_S)):
+        loop, self._awaited = asyncio.get_running_loop(), requests
+        while not self._has_enough() and (left_s := due_s - loop.time()) > _TIMER_S:
+            queued = len(self._queue)
+            self._arrived.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(left_s, _SILENCE_S)):
                     await self._arrived.wait()
-        except TimeoutError:
-            # Waiting did not bring enough requests for a large commit, so stop gathering for a
-            # while. Either the load is too low, or the senders wait for their answers before they
-            # send more.
-            self._gather_from_s = loop.time() + _GATHER_PAUSE_S
+            if len(self._queue) == queued and left_s >= _SILENCE_S:
+                # Either the load is low, or the senders wait for their answers before they send
+                # more, so stop gathering for a while.
+                self._gather_from_s = loop.time() + _GATHER_PAUSE_S
+                break
+        self._awaited = 0
+
+    def _has_enough(self) -> bool:
+        is_large = self.queued_bytes >= limits.TELEMETRY_BODY_BYTES_MAX
+        return is_large or len(self._queue) >= self._awaited
 
     def _maintain(self, losses: Counter[LossName]) -> None:
         self._writer.lose(losses)
@@ -153,8 +176,11 @@ class Intake:
 
     async def _write_group(self) -> tuple[int, int]:
         """Commit queued requests; return their number, and the number of their spans and logs."""
-        taken, records_before = list(self._queue), self._stored_records()
-        self._queue.clear()
+        taken = [self._queue.popleft() for _ in range(min(len(self._queue), _GROUP_REQUESTS_MAX))]
+        records_before = self._stored_records()
+        if self.queued_bytes < _SORTED_BYTES_MAX:
+            # Small requests of one kind are decoded faster in a row, from the processor's caches.
+            taken.sort(key=lambda each: each[0].signal, reverse=True)
         outcomes = await asyncio.get_running_loop().run_in_executor(
             self._thread, self._writer.write, [each for each, _ in taken], self._wall_ms()
         )

@@ -56,6 +56,8 @@ class CollectorMembership:
         self._admission: pb.AdmitCollectorResponse | None = None
         self._registered_proof: str | None = None
         self._peers: list[pb.CollectorAddress] = []
+        self._asking: dict[bytes, asyncio.Event] = {}
+        """The tokens without usable rights about which a node is being asked."""
         self._rights: RecentTable[bytes, _CachedRights] = RecentTable(
             telemetry_limits.TELEMETRY_TOKENS_MAX
         )
@@ -164,7 +166,11 @@ class CollectorMembership:
         if not token:
             raise UnauthenticatedError(_NO_TOKEN)
         token = token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
-        digest, now_s = hashlib.sha256(token.encode()).digest(), asyncio.get_running_loop().time()
+        digest = hashlib.blake2s(token.encode()).digest()
+        if (asking := self._asking.get(digest)) is not None:
+            # Thousands of agents may share a token, and all arrive when the collector starts.
+            await asking.wait()
+        now_s = asyncio.get_running_loop().time()
         rights = self._rights.get(digest) or _CachedRights(-math.inf, -math.inf, "", Reach(()))
         is_usable = now_s - rights.confirmed_s < telemetry_limits.TELEMETRY_STALE_RIGHTS_MS / 1000.0
         if not is_usable or now_s - rights.asked_s >= telemetry_limits.TELEMETRY_RIGHTS_MS / 1000.0:
@@ -172,12 +178,19 @@ class CollectorMembership:
                 # Update `asked_s` before asking a node, so that other requests with this token keep
                 # using the cached rights instead of asking too.
                 self._rights.put(digest, rights._replace(asked_s=now_s))
+            elif asking is not None:
+                raise UnavailableError("cannot check the token: no node has answered")
+            else:
+                self._asking[digest] = asyncio.Event()
             try:
                 rights = await self._ask_rights(token, now_s)
                 self._rights.put(digest, rights)
             except SsGovernError as error:
                 if not is_usable:
                     raise UnavailableError(f"cannot check the token: {error.message}") from None
+            finally:
+                if not is_usable:
+                    self._asking.pop(digest).set()
         if rights.refusal:
             raise UnauthenticatedError(rights.refusal)
         return rights.writable

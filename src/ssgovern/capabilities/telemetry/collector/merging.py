@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import answers, queries
@@ -13,6 +13,8 @@ from ssgovern.capabilities.telemetry.collector.metric_figures import metric_fiel
 from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer
 from ssgovern.capabilities.telemetry.collector.totals import BOUNDS_S
 from ssgovern.capabilities.telemetry.collector.version_answers import version_fields
+from ssgovern.capabilities.telemetry.collector.views import summed_views
+from ssgovern.capabilities.telemetry.quantities import QUANTITIES, STALE_MS, readings_of
 from ssgovern.capabilities.telemetry.store import rule_reads
 from ssgovern.capabilities.telemetry.store.count_reads import SampleTally
 from ssgovern.errors import NotFoundError
@@ -45,9 +47,8 @@ def merged(
     elif isinstance(query, queries.SignsQuery):
         fields = {"signs": [each for partial in partials for each in partial.signs]}
     elif isinstance(query, queries.SamplesQuery):
-        fields = _of_samples(
-            query, [each for partial in partials for each in partial.samples], step_s
-        )
+        sampled = [each for partial in partials for each in partial.samples]
+        fields = _of_samples(query, sampled, step_s, min(until_ms, now_ms))
     elif isinstance(query, queries.AppMetricsQuery):
         fields = metric_fields(query, partials, now_ms)
     elif isinstance(query, queries.RuleCountsQuery):
@@ -89,6 +90,9 @@ def follow_up(
     query: queries.TelemetryQuery[A], partials: Sequence[PartialAnswer]
 ) -> queries.TelemetryQuery[A] | None:
     """Return a second query whose partials give the answer, if these only prepare it."""
+    if query.focus.chooses_views:
+        views = summed_views([each for partial in partials for each in partial.calls])
+        return query.focused(chooses_views=False, views=views)
     if type(query) is not queries.CallTreeQuery:
         return None
     hits = (each for partial in partials for each in partial.hits)
@@ -180,53 +184,65 @@ def _logs(partials: Sequence[PartialAnswer]) -> list[answers.LogLine]:
 
 
 def _of_samples(
-    query: queries.SamplesQuery[Any], tallies: Sequence[SampleTally], step_s: int
+    query: queries.SamplesQuery[Any], tallies: Sequence[SampleTally], step_s: int, until_ms: int
 ) -> dict[str, Any]:
-    found: Sequence[answers.TelemetryBody]
-    if isinstance(query, queries.MachinesQuery):
-        name, found = "machines", _machines(query, tallies)
-    elif isinstance(query, queries.RuntimesQuery):
-        instances = grouped(tallies, lambda each: (each.service, each.instance, each.machine))
-        name = "runtimes"
-        found = [
-            answers.SampledRuntime(
-                service=key[0], instance=key[1], machine=key[2], samples=_latest(instances[key])
-            )
-            for key in sorted(instances)
-        ]
-    else:
-        series = grouped(tallies, lambda each: each[:5])
-        name, found = "series", [_series(series[key], step_s) for key in sorted(series)]
-    return {name: found[: query.top], "more": len(found) > query.top, "step_ms": step_s * 1000}
+    quantities = [QUANTITIES[each] for each in query.focus.ranked_by if each in QUANTITIES]
 
+    def shown(groups: Mapping[Any, list[SampleTally]]) -> list[list[SampleTally]]:
+        ordered = [groups[key] for key in sorted(groups)]
+        some, rest = call_answers.cut(ordered, query.top, query.focus, rank)
+        # Without a ranking the stores cut the list too, so its length is unknown.
+        fields.update(rest if quantities else {"more": rest["more"]})
+        return some
 
-def _machines(
-    query: queries.MachinesQuery, tallies: Sequence[SampleTally]
-) -> list[answers.SampledMachine]:
+    def rank(some: Sequence[SampleTally]) -> float:
+        readings = readings_of(
+            (name, labels, total / count)
+            for (name, labels), (time_s, count, total, _) in _latest_points(some).items()
+            if name and until_ms - 1000 * time_s < STALE_MS
+        )
+        return -max((e.value(readings) or 0 for e in quantities if readings), default=-1)
+
     def is_wanted(each: SampleTally) -> bool:
         return query.service in ("", each.service) and query.instance in ("", each.instance)
 
-    return [
-        answers.SampledMachine(
-            machine=machine,
-            services=sorted({each.service for each in some if each.service}),
-            samples=_latest(each for each in some if not each.service),
-        )
-        for machine, some in sorted(grouped(tallies, lambda each: each.machine).items())
-        if any(map(is_wanted, some))
-    ]
+    fields: dict[str, Any] = {"step_ms": step_s * 1000}
+    if isinstance(query, queries.MachinesQuery):
+        machines = grouped(tallies, lambda each: each.machine)
+        fields["machines"] = [
+            answers.SampledMachine(
+                machine=some[0].machine,
+                services=sorted({each.service for each in some if each.service}),
+                samples=_latest(each for each in some if not each.service),
+            )
+            for some in shown({k: e for k, e in machines.items() if any(map(is_wanted, e))})
+        ]
+    elif isinstance(query, queries.RuntimesQuery):
+        fields["runtimes"] = [
+            answers.SampledRuntime(
+                service=service, instance=instance, machine=machine, samples=_latest(some)
+            )
+            for some in shown(grouped(tallies, lambda e: (e.service, e.instance, e.machine)))
+            for machine, service, instance in [some[0][:3]]
+        ]
+    else:
+        series = shown(grouped(tallies, lambda each: each[:5]))
+        fields["series"] = [_series(some, step_s) for some in series]
+    return fields
+
+
+def _latest_points(
+    tallies: Iterable[SampleTally],
+) -> dict[tuple[str, str], tuple[int, int, float, float]]:
+    """Return the latest point for each name and labels, of which every collector may have one."""
+    return {each[3:5]: each.points[-1] for each in sorted(tallies) if each.points}
 
 
 def _latest(tallies: Iterable[SampleTally]) -> list[answers.LatestSample]:
-    latest = []
-    for (name, labels), some in sorted(grouped(tallies, lambda t: (t.name, t.labels)).items()):
-        time_s, count, total, _ = max(point for each in some for point in each.points)
-        latest.append(
-            answers.LatestSample(
-                name=name, labels=labels, time_ms=time_s * 1000, value=total / count
-            )
-        )
-    return latest
+    return [
+        answers.LatestSample(name=name, labels=labels, time_ms=time_s * 1000, value=total / count)
+        for (name, labels), (time_s, count, total, _) in _latest_points(tallies).items()
+    ]
 
 
 def _series(tallies: Sequence[SampleTally], step_s: int) -> answers.SampleSeries:

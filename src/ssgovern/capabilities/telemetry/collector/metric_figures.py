@@ -1,12 +1,13 @@
 """Computes the figures of applications' metrics from the points of all collectors. Pure.
 
 The increase between two points of a series is spread evenly over the time between them. A gauge
-keeps its value until its next point is overdue.
+keeps its value until its next point is overdue. If none has followed, it ended with its last point.
 """
 
 from __future__ import annotations
 
 import json
+import math
 from base64 import b64decode
 from bisect import bisect_right
 from collections import Counter, defaultdict
@@ -43,6 +44,8 @@ class _Steps(NamedTuple):
     step_ms: int
     settled_ms: int
     """The time up to which all processes have sent their measurements."""
+    known_ms: float
+    """A gauge whose next point was overdue before this time has ended."""
 
     def within(self, from_ms: int, to_ms: int) -> Iterator[tuple[int, int]]:
         """Yield the start of each step that overlaps a time, and the length of the overlap."""
@@ -78,7 +81,9 @@ def metric_fields(
     """Return the fields of the answer."""
     since_ms = min(each.since_ms for each in partials)
     until_ms = min(max(each.until_ms for each in partials), now_ms)
-    streams = grouped((e for each in partials for e in each.metrics), lambda each: each.stream)
+    meanings = {stream: e for each in partials for stream, e in each.meanings.items()}
+    tallies = (e for each in partials for e in each.metrics)
+    streams = grouped(tallies, lambda each: meanings.get(each.stream, each.stream))
     merged = (
         some[-1]._replace(points=sorted({p[0]: p for each in some for p in each.points}.values()))
         for some in streams.values()
@@ -88,7 +93,10 @@ def metric_fields(
     running = [each.points[-1] for each in exports if _held_until_ms(each.points[-1]) >= until_ms]
     delay_ms = 1000 * max((each[1] or _USUAL_DELAY_S for each in running), default=0)
     settled_ms = min([until_ms, *(each[0] for each in running)])
-    steps = _Steps(since_ms, until_ms, 1000 * max(each.step_s for each in partials), settled_ms)
+    step_ms = 1000 * max(each.step_s for each in partials)
+    known_ms = math.inf if query.focus.is_confirmed else now_ms
+    steps = _Steps(since_ms, until_ms, step_ms, settled_ms, known_ms)
+    top = len(series) if query.focus.is_whole else query.top
     of_services = grouped(exports, lambda each: each.service)
     metrics = grouped((e for e in series if e.name != EXPORTS), lambda e: (e[2:5], e.unit))
     shown = [
@@ -102,8 +110,8 @@ def metric_fields(
         "step_ms": steps.step_ms,
         "delay_ms": delay_ms,
         "started_ms": max(each.started_ms for each in partials),
-        "metrics": [e.model_copy(update={"lines": e.lines[: query.top]}) for e in shown],
-        "more": any(len(each.lines) > query.top for each in shown),
+        "metrics": [e.model_copy(update={"lines": e.lines[:top]}) for e in shown],
+        "more": any(len(each.lines) > top for each in shown),
         "senders": sorted({(each.service, _line_of(each, query.by)) for each in exports}),
         "dropped": [
             TelemetryLoss(service=service, what=what, why=why, count=count)
@@ -183,14 +191,19 @@ def _increases(series: Sequence[MetricTally], steps: _Steps, kind: str) -> _Figu
 
 def _levels(series: Sequence[MetricTally], steps: _Steps) -> _Figures:
     found: dict[int, list[float]] = defaultdict(list)
+    ended: dict[int, list[float]] = defaultdict(list)
     starts_ms = [at_ms for at_ms, _ in steps.within(steps.since_ms, steps.until_ms)]
     for each in series:
         times_ms = [point[0] for point in each.points]
+        has_ended = _held_until_ms(each.points[-1]) < steps.known_ms
         for at_ms in starts_ms:
             end_ms = min(at_ms + steps.step_ms - 1, steps.until_ms)
             index = bisect_right(times_ms, end_ms)
             if index and _held_until_ms(each.points[index - 1]) >= end_ms:
-                found[at_ms].append(each.points[index - 1][2])
+                into = ended if has_ended and times_ms[-1] < end_ms else found
+                into[at_ms].append(each.points[index - 1][2])
+    # Without a successor nothing counts twice, and a job that exports only once stays visible.
+    found = ended | found
     points: dict[int, dict[str, Any]] = {
         at_ms: {"sum": sum(some), "mean": sum(some) / len(some), "min": min(some), "max": max(some)}
         for at_ms, some in found.items()
@@ -198,9 +211,14 @@ def _levels(series: Sequence[MetricTally], steps: _Steps) -> _Figures:
     return points.get(starts_ms[-1], {}) if starts_ms else {}, points
 
 
-def _percentiles(buckets: Buckets, values_sum: float) -> dict[str, float]:
+def _percentiles(buckets: Buckets, values_sum: float) -> dict[str, Any]:
     """Estimate percentiles, assuming that the values of a bucket are spread evenly."""
     filled = sorted((bounds, count) for bounds, count in buckets.items() if count > 1e-9)
+    beyond = None
+    if filled and filled[-1][0][0] == filled[-1][0][1] > 0:
+        # The last bucket is open. The sum shows how large its values are at least, on average.
+        (bound, _), count = filled[-1]
+        beyond = max(bound, (values_sum - sum(high * n for (_, high), n in filled[:-1])) / count)
     if filled and filled[0][0][0] == 0:
         # The first bucket can be far too wide: OpenTelemetry's default one ends at 5, even for
         # seconds. Narrow it to what the sum of the values allows.
@@ -208,12 +226,15 @@ def _percentiles(buckets: Buckets, values_sum: float) -> dict[str, float]:
         rest = values_sum - sum(low * n for (low, _), n in filled)
         if rest > 0:
             filled[0] = (0.0, min(high, 2 * rest / count)), count
-    total, found = sum(count for _, count in filled), {}
+    total, found = sum(count for _, count in filled), dict[str, Any]()
     for name, share in _PERCENTILES.items():
         rank = share * total
         for (low, high), count in filled:
             if rank <= count:
                 found[name] = low + (high - low) * rank / count
+                if beyond and low == filled[-1][0][0]:
+                    found[name] = beyond
+                    found.setdefault("beyond_buckets", []).append(name)
                 break
             rank -= count
     return found

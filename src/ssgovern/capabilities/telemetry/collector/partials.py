@@ -67,6 +67,7 @@ class PartialAnswer(BaseModel):
     routes: list[RouteTally] = []
     samples: list[SampleTally] = []
     metrics: list[MetricTally] = []
+    meanings: dict[int, int] = {}
     dropped: list[TelemetryLoss] = []
     started_ms: int = 0
     rules: list[RuleCounts] = []
@@ -125,7 +126,7 @@ def _read(
             plan, partial.samples = read_samples(counts, scope, query)
             _widen(partial, plan)
         case queries.AppMetricsQuery():
-            plan, partial.metrics = read_metrics(writer.metrics, scope, query)
+            plan, partial.metrics, partial.meanings = read_metrics(writer.metrics, scope, query)
             partial.dropped = read_dropped(counts, scope, query)
             partial.started_ms = state.started_ms
             _widen(partial, plan)

@@ -128,7 +128,7 @@ class Collector:
         settings, loop = self._plan.settings, asyncio.get_running_loop()
         directory = await self._lock()
         stack.callback(directory.close)
-        counts = CountStore(directory.path, settings.memory_bytes // 2)
+        counts = CountStore(directory.path, settings.memory_bytes // 2, settings.series)
         records: RecordStore
         if settings.victorialogs_url:
             self._shared = RemoteSystem(
@@ -184,9 +184,9 @@ class Collector:
             self._alarms.test_json,
             self._alarms.change_json,
         )
-        bounds = Bounds(connections_max=4 * limits.TELEMETRY_REQUESTS_MAX)
+        bounds = Bounds(connections_max=limits.TELEMETRY_CONNECTIONS_MAX)
         http = HttpServer(app, self._runtime.wall_ms, bounds, body_bytes_max=body_bytes_max)
-        grpc = OtlpGrpcPort(self.intake, self.membership).listener
+        grpc = OtlpGrpcPort(self.intake, self.membership)
         stack.push_async_callback(http.stop)
         stack.push_async_callback(grpc.stop)
 
@@ -194,7 +194,7 @@ class Collector:
             return (await http.start(settings.host, port, None if tls is None else tls.listener))[1]
 
         async def start_grpc(port: int) -> int:
-            return await grpc.start(self._hosts, port, tls)
+            return await grpc.start(settings.host, port, tls)
 
         http_port = await self._listen("http", settings.http_port, start_http)
         self._refuse_loop(http_port)
@@ -282,6 +282,9 @@ class Collector:
             disk_bytes=self.writer.disk_bytes,
             resident_bytes=resident_bytes(),
             oldest_record_ms=self.writer.records.oldest_ms,
+            records_hours=self._plan.settings.records_hours,
+            fitting_hours=self.writer.records.fitting_hours,
+            is_dropping_series=self.writer.is_dropping_series,
             stored=dict(self.writer.stored),
             losses=[],
         )

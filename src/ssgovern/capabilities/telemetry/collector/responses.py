@@ -34,6 +34,12 @@ def response_of(signal: Signal, stored: Stored) -> Message:
     return response
 
 
+def encoded_response(signal: Signal, stored: Stored) -> bytes:
+    """Return the response as protobuf, in which a plain success is empty."""
+    is_plain = not (stored.dropped or stored.is_repeat)
+    return b"" if is_plain else response_of(signal, stored).SerializeToString()
+
+
 def statuses_of(error: SsGovernError) -> tuple[int, int]:
     """Return an error's HTTP status and gRPC code. After 503 or UNAVAILABLE, senders retry."""
     return _STATUSES.get(error.code, _RETRY)

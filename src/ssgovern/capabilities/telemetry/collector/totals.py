@@ -17,6 +17,7 @@ from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallTotal, TelemetryLoss
 from ssgovern.capabilities.telemetry.ingest.batch import (
+    CALLERS_VIEWS,
     CELL_MAX,
     CELL_MIN,
     FAILED_CLASSES,
@@ -26,6 +27,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     TelemetryBatch,
     middle_s,
 )
+from ssgovern.capabilities.telemetry.rooms import SharedRoom
 from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
 
 _LOWEST, _HIGHEST = -10, 6
@@ -44,7 +46,6 @@ _CELLS = {
 """For each histogram cell, its Prometheus bucket and its middle value."""
 _NAMESPACES_MAX = 200
 _IDLE_S = 3_600
-_CALLERS = frozenset(int(view) for view in CallView if view.is_callers)
 
 _SeriesName = tuple[str, str, str, str, str, int]
 """The key of a series: namespace, reporting service, callee (if different), lane, version, view."""
@@ -52,6 +53,7 @@ _SeriesName = tuple[str, str, str, str, str, int]
 
 @dataclass(slots=True)
 class _Series:
+    room: SharedRoom | None = None
     used_s: int = 0
     errors: int = 0
     seconds: float = 0.0
@@ -61,13 +63,15 @@ class _Series:
 class RunningTotals:
     """The running totals of calls, as series for Prometheus.
 
-    Once there are `TELEMETRY_TOTALS_MAX` series, further ones are counted under the service
-    `(other)`.
+    Services and edges have separate room, so that edges never displace a service's own calls. An
+    edge without a place is counted under its caller, with the callee `(other)`.
     """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._series: dict[_SeriesName, _Series] = {}
+        self._of_services = SharedRoom(limits.TELEMETRY_TOTALS_MAX)
+        self._of_edges = SharedRoom(limits.TELEMETRY_TOTALS_MAX)
         self._losses: Counter[LossName] = Counter()
 
     def add(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
@@ -76,7 +80,7 @@ class RunningTotals:
             for batch in batches:
                 for name, histogram in batch.calls.items():
                     namespace, caller, callee, _, _, status_class, lane, version, view = name
-                    own, peer = (caller, callee) if view in _CALLERS else (callee, "")
+                    own, peer = (caller, callee) if view in CALLERS_VIEWS else (callee, "")
                     key = namespace, own, peer, lane, version, view
                     series = self._series.get(key) or self._begin(key)
                     buckets, seconds = series.buckets, 0.0
@@ -88,21 +92,29 @@ class RunningTotals:
                     if status_class in FAILED_CLASSES:
                         series.errors += sum(histogram.values())
         for batch in batches:
-            self.lose(batch.losses)
+            if batch.losses:
+                self.lose(batch.losses)
 
     def _begin(self, key: _SeriesName) -> _Series:
-        if (count := len(self._series)) >= (most := limits.TELEMETRY_TOTALS_MAX):
-            # There are too many series, so count these calls under the service name `(other)` in
-            # their namespace. Senders can also invent any number of namespaces, so once there are
-            # twice as many series as the limit, replace the namespace by `(other)` too.
-            key = key[0] if count < 2 * most else OTHER, OTHER, "", "", "", key[-1]
-        return self._series.setdefault(key, _Series())
+        namespace, service, peer, _, _, view = key
+        for name, room in (
+            (key, self._of_edges if peer else self._of_services),
+            ((namespace, service, peer and OTHER, "", "", view), self._of_services),
+        ):
+            if name in self._series or room.take(namespace, service):
+                return self._series.setdefault(name, _Series(room))
+        # Senders can also invent any number of namespaces.
+        namespace = namespace if len(self._series) < 3 * limits.TELEMETRY_TOTALS_MAX else OTHER
+        return self._series.setdefault((namespace, OTHER, "", "", "", view), _Series())
 
     def lose(self, losses: Mapping[LossName, int]) -> None:
         """Count losses."""
         with self._lock:
             for name, count in losses.items():
-                if name not in self._losses and len(self._losses) >= limits.TELEMETRY_TOTALS_MAX:
+                if (
+                    name not in self._losses
+                    and len(self._losses) >= limits.TELEMETRY_LOSS_TOTALS_MAX
+                ):
                     name = name._replace(namespace="", service="")
                 self._losses[name] += count
 
@@ -112,7 +124,9 @@ class RunningTotals:
         If such a series returns, it starts from zero, which Prometheus treats as a counter reset.
         """
         with self._lock:
-            self._series = {k: v for k, v in self._series.items() if now_s - v.used_s < _IDLE_S}
+            for key in [k for k, each in self._series.items() if now_s - each.used_s >= _IDLE_S]:
+                if room := self._series.pop(key).room:
+                    room.release(*key[:2])
 
     def namespaces(self) -> list[str]:
         """Return the first namespaces that have had calls within the last hour."""
@@ -139,7 +153,7 @@ class RunningTotals:
                 callee=callee,
                 lane=lane,
                 version=version,
-                side="caller" if view in _CALLERS else "callee",
+                side="caller" if view in CALLERS_VIEWS else "callee",
                 from_spans=view >= CallView.CALLER_SPANS,
                 errors=errors,
                 seconds=seconds,

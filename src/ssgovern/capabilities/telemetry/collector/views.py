@@ -20,32 +20,61 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
 )
 from ssgovern.capabilities.telemetry.ingest.batch import CallView
 from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery
-from ssgovern.capabilities.telemetry.store.count_reads import PROXIES, CallTally
+from ssgovern.capabilities.telemetry.store.count_reads import PROXIES, SUMMED, CallTally
 
 _WINDOWS = ((0,), (-1, 0), (0, 1), (-1, 0, 1))
 _SPANS = CallView.CALLEE_SPANS
+_STEPWISE_CALLEES_MAX = 20
 _Counts = Mapping[tuple[int, int], int]
 """Numbers of calls by view and step."""
+
+
+def summed_views(tallies: Sequence[CallTally]) -> dict[str, tuple[int, int]]:
+    """Choose views for a whole range, so that stores can add up many callees; see `QueryFocus`.
+
+    The callees with the most failures are left out. Their views are chosen step by step, because
+    a callee that is down reports nothing.
+    """
+
+    def view_of(some: Sequence[CallTally], *, failed: bool) -> int:
+        alike = [each for each in some if bool(each.errors) is failed]
+        return one_view(alike or some, CALLEES_FIRST)[0].view
+
+    callees = grouped(tallies, lambda each: each.callee)
+    ordered = sorted(callees, key=lambda name: (-sum(e.errors for e in callees[name]), name))
+    return {
+        name: (view_of(callees[name], failed=False), view_of(callees[name], failed=True))
+        for name in ordered[_STEPWISE_CALLEES_MAX:]
+    }
 
 
 def counted_once(
     tallies: Sequence[CallTally], step_s: int, query: CallsQuery[Any]
 ) -> Iterator[CallTally]:
     """Yield the tallies that count each call once."""
-    for some in grouped(tallies, lambda each: each.callee).values():
-        if len({each.view for each in some}) == 1:
-            yield from some
-        else:
-            yield from _of_one_callee(some, step_s, query)
-
-
-def _of_one_callee(
-    tallies: Sequence[CallTally], step_s: int, query: CallsQuery[Any]
-) -> Iterator[CallTally]:
     is_by_instance = isinstance(query, EdgeQuery) and query.is_by_instance
     is_by_caller = isinstance(query, EdgeQuery) and bool(query.caller)
     order = CALLERS_FIRST if is_by_instance or is_by_caller else CALLEES_FIRST
     is_by_version = is_by_instance or query.counts_retried
+    summed = query.focus.views
+    for callee, some in grouped(tallies, lambda each: each.callee).items():
+        if callee in summed:
+            # An older collector has not added these up.
+            yield from (each for each in some if each.view == summed[callee][bool(each.errors)])
+        elif callee == SUMMED or len({each.view for each in some}) == 1:
+            yield from some
+        else:
+            yield from _of_one_callee(some, step_s, query, order, is_by_version=is_by_version)
+
+
+def _of_one_callee(
+    tallies: Sequence[CallTally],
+    step_s: int,
+    query: CallsQuery[Any],
+    order: Sequence[CallView],
+    *,
+    is_by_version: bool,
+) -> Iterator[CallTally]:
     views = [view for view in order if any(each.view == view for each in tallies)]
     calls, good, bad = (Counter[tuple[int, int]]() for _ in range(3))
     for each in tallies:

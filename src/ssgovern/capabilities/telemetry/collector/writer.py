@@ -37,6 +37,11 @@ from ssgovern.errors import DiskFullError, PermissionDeniedError, SsGovernError,
 log = logging.getLogger("ssgovern.telemetry")
 
 _GROUP_ROWS_MAX = 50_000
+_REMEDIES = {
+    "cardinality": "calls or samples have too many series: send fewer, or raise telemetry.series",
+    "collector-limit": "metrics have too many series: raise telemetry.metrics_series",
+}
+"""The losses that a limit of the whole collector causes."""
 
 
 class Stored(NamedTuple):
@@ -77,11 +82,19 @@ class TelemetryWriter:
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples", "metrics"), 0)
         self.disk_bytes = 0
         self._maintained_s = 0
+        self._dropped_s: dict[str, int] = {}
+        """When each of `_REMEDIES` last applied. It is replaced whole, for other threads."""
+
+    @property
+    def is_dropping_series(self) -> bool:
+        """Whether a limit has lately dropped series, which pages and alarms then lack."""
+        return bool(self._dropped_s)
 
     @property
     def problem(self) -> str:
         """The current problem with storing or forwarding; empty if there is none."""
         problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
+        problems["limits"] = "; ".join(_REMEDIES[each] for each in self._dropped_s)
         return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
 
     def note_refused(self, why: str, count: int = 1) -> None:
@@ -112,7 +125,7 @@ class TelemetryWriter:
                 size_bytes += len(body)
                 body, batch = read_delivery(delivery, body, self.book, now_ms)
                 decoded.append(batch)
-                rows += len(batch)
+                rows += batch.items
                 if self._forwarder is not None:
                     onward[id(batch)] = self._forwarder.requests_of(delivery, body, batch)
             except SsGovernError as error:
@@ -139,6 +152,7 @@ class TelemetryWriter:
         """Store the batches that are not duplicates, and return them."""
         new: list[TelemetryBatch] = []
         receipts = set[tuple[bytes, int]]()
+        self.counts.open()
         for batch in batches:
             if batch.receipt is not None:
                 if batch.receipt in receipts or self.counts.has_stored(batch.receipt):
@@ -154,11 +168,14 @@ class TelemetryWriter:
         self._write_metrics(new)
         self._write_counts(new, now_s)
         self.totals.add(new, now_s)
-        for batch in new:
-            self.stored["calls"] += sum(sum(each.values()) for each in batch.calls.values())
-            self.stored["spans"] += len(batch.spans)
-            self.stored["logs"] += len(batch.logs)
-            self.stored["samples"] += len(batch.samples)
+        reasons = {name.why for batch in new for name in batch.losses} & _REMEDIES.keys()
+        if not self._settings.metrics_series:
+            reasons.discard("collector-limit")
+        self._dropped_s = self._dropped_s | dict.fromkeys(sorted(reasons), now_s)
+        self.stored["calls"] += sum(sum(e.values()) for each in new for e in each.calls.values())
+        self.stored["spans"] += sum(len(each.spans) for each in new)
+        self.stored["logs"] += sum(len(each.logs) for each in new)
+        self.stored["samples"] += sum(len(each.samples) for each in new)
         return new
 
     def _write_counts(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
@@ -172,7 +189,7 @@ class TelemetryWriter:
             return
         try:
             self._check_space(self._settings.free_bytes)
-            for batch in batches:
+            for batch in (each for each in batches if each.simultaneous):
                 self._arrivals.apply(batch)
             self.records.write(batches, now_s)
         except SsGovernError as error:
@@ -191,8 +208,8 @@ class TelemetryWriter:
         except SsGovernError as error:
             self._note("metrics", error.message)
             for batch in batches:
-                lost = (each.series for each in batch.metrics if each.series.name)
-                batch.losses.update(LossName(*each[:2], ANY_METRIC, "storage") for each in lost)
+                for each in (each.series for each in batch.metrics if each.series.name):
+                    batch.losses[LossName(*each[:2], ANY_METRIC, "storage")] += 1
         else:
             self._note("metrics", "")
 
@@ -214,6 +231,8 @@ class TelemetryWriter:
         """Reopen closed stores, apply retention, roll up, and store the number of refusals."""
         settings = self._settings
         self._maintained_s = now_s
+        since_s = now_s - limits.TELEMETRY_DROPPING_S
+        self._dropped_s = {why: at_s for why, at_s in self._dropped_s.items() if at_s > since_s}
         self.totals.expire(now_s)
         if self._forwarder is not None:
             self.lose(self._forwarder.take_losses())

@@ -12,6 +12,7 @@ import click
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.commands.following import followed
+from ssgovern.capabilities.telemetry.history import short_history
 from ssgovern.capabilities.telemetry.streaming import (
     SUMMARY,
     Document,
@@ -137,7 +138,8 @@ def warn_if_incomplete(answer: Document) -> None:
     """Name the results and the collectors that an answer lacks."""
     if answer["more"]:
         way = "use --all" if answer.get("next_until_ms") else "raise its limit"
-        click.echo(f"there are more results: narrow the query or {way}", err=True)
+        count = f"{answer['left_out']} more" if answer.get("left_out") else "more"
+        click.echo(f"there are {count} results: narrow the query or {way}", err=True)
     _warn(gaps_of(answer))
 
 
@@ -514,6 +516,10 @@ async def status(target: Target, /, **given: object) -> None:
             for each in collectors
         ]
         _table(("COLLECTOR", "OTLP/HTTP", "OTLP/GRPC", "DISK", "STATE"), rows)
+        for each in collectors:
+            if (hours := each.get("fitting_hours")) is not None:
+                advice = short_history(each["id"], hours, each["records_hours"])
+                click.echo(visible(f"\n{advice.problem}: {advice.remedy}"))
         losses = [
             [each["id"], loss["service"], loss["what"], loss["why"], str(loss["count"])]
             for each in collectors

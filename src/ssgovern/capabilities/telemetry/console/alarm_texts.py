@@ -35,6 +35,7 @@ _TEXTS: dict[str, tuple[str, str]] = {
     "below": ("fires below {bound}", "低于 {bound} 时触发"),
     "scale_out": ("Scale out by {n}", "需扩容 {n} 个实例"),
     "was_firing": ("was firing", "此前已触发"),
+    "find": ("Service or alarm", "服务或告警"),
     "more": ("{n} more are not shown.", "另有 {n} 条未显示。"),
     "fine": ("{n} ok", "{n} 个正常"),
     "calm": ("No alarm is firing", "没有正在触发的告警"),

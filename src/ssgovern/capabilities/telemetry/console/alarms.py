@@ -56,18 +56,23 @@ async def _fill(visit: PageVisit) -> None:
     words, most = AlarmWords(visit.call.renderer.language), limits.CONSOLE_ROWS_MAX
     # An idle service is no news, so it is only counted beside its rule.
     listed = [each for each in found.alarms if each.is_open or each.phase != "no-data"]
+    wanted = visit.address.text("q").casefold()
+    listed = [e for e in listed if wanted in f"{e.service} {e.name} {e.subject}".casefold()]
     own = {(each.service, each.name) for each in found.rules}
     states = Counter(
         (e.service if (e.service, e.name) in own else EVERY, e.name, e.phase) for e in found.alarms
     )
     of_receivers = {f"receiver {name!r}: {error}" for name, error in found.failures.items()}
     problems = [each for each in found.problems if each not in of_receivers]
-    rules = sorted(found.rules, key=lambda each: not each.problem)[:most]
+    rules = [each for each in found.rules if wanted in f"{each.service} {each.name}".casefold()]
+    rules.sort(key=lambda e: (not states[e.service, e.name, "firing"], not e.problem))
     rows = await visit.rendered("alarm_rows", listed[:most], words, may_silence)
     visit.show("problems", "alarm_problems", problems, words)
     visit.show("alarms", "alarm_table", found, rows, max(0, len(listed) - most))
     visit.show("history", "alarm_history", history, words)
-    visit.show("rules", "alarm_rules", rules, states, found.evaluator, words)
+    visit.show(
+        "rules", "alarm_rules", rules[:most], states, found.evaluator, words, len(rules[most:])
+    )
     visit.show("receivers", "alarm_receivers", found, words, may_test)
     visit.show("silences", "alarm_silences", found.silences, may_silence)
 

@@ -197,6 +197,7 @@ class TelemetryPage(NamedTuple):
             key,
             fill,
             fresh_s=self.fresh_s or (_FRESH_S_OF_LONG_RANGES if is_long else _FRESH_S),
+            rests=True,
         )
         if not isinstance(found, SsGovernError):
             return found

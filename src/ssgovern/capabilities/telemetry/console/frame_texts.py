@@ -67,6 +67,15 @@ TEXTS = {
         "规则拒绝了大量调用：{names}",
     ),
     "telemetry_why_unknown_alarms": ("Alarms could not be read: {names}", "无法读取告警：{names}"),
+    "telemetry_why_unchecked": ("Namespaces not checked: {names}", "未检查的命名空间：{names}"),
+    "telemetry_why_losing": (
+        "Collectors are dropping or refusing data: {names}",
+        "采集器正在丢弃或拒收数据：{names}",
+    ),
+    "telemetry_why_partial_alarms": (
+        "Some alarms are late, not evaluated or not listed",
+        "部分告警有延迟、未求值或未列出",
+    ),
     "telemetry_why_unknown_calls": (
         "Calls could not be read: {names}",
         "无法读取调用数据：{names}",

@@ -120,7 +120,9 @@ def chosen(
     busiest = [pair for pair in busiest if pair[0] or pair[1] not in callers]
     troubled = [
         p for p in busiest if p in edges and condition_of(edges[p], bounds.of(p[1])) != "ok"
-    ][: top // 3]
+    ]
+    troubled.sort(key=lambda p: (hops[p], not bounds.of(p[1]).is_failing(edges[p])))
+    del troubled[top // 3 :]
     ranked = list(dict.fromkeys([*troubled, *busiest]))
     kept = [pair for pair in ranked[: int(top * _KEPT_RANK)] if pair in shown]
     pairs = list(dict.fromkeys([*troubled, *kept, *ranked]))[:top]

@@ -26,6 +26,8 @@ class CollectorFacts(NamedTuple):
 
     namespaces: list[str]
     otlp_address: str
+    losing: list[str]
+    """The collectors that lack some of the last minute's calls or samples."""
 
 
 async def bounds_of(call: ConsoleCall, namespace: str) -> NamespaceBounds:
@@ -59,7 +61,12 @@ async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
     names = {each for each in names if reach is None or visible_in(reach, each)}
     names |= {*site.summary.within(reach).namespaces}
     address = collectors[0].http_address if collectors else _USUAL_ADDRESS
-    return CollectorFacts(sorted(names - {COLLECTORS.namespace}), f"http://{address}")
+    losing = [
+        each.id
+        for each in collectors
+        if each.is_dropping_series or any(e.why in ("overload", "unstored") for e in each.losses)
+    ]
+    return CollectorFacts(sorted(names - {COLLECTORS.namespace}), f"http://{address}", losing)
 
 
 def _reach_of_any(site: Site, call: ConsoleCall) -> Reach | None:

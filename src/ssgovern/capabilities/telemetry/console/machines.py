@@ -23,7 +23,7 @@ from ssgovern.capabilities.telemetry.console.charts import (
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.measures import Measure
-from ssgovern.capabilities.telemetry.quantities import Readings, readings_of
+from ssgovern.capabilities.telemetry.quantities import STALE_MS, Readings, readings_of
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
 
 TABLE_RANGES = ("15m", "1h")
@@ -31,9 +31,6 @@ TABLE_RANGES = ("15m", "1h")
 
 The tables show the latest values. A query over a longer range would return averages over several
 minutes instead.
-"""
-_STALE_MS = 150_000
-"""A sender is stale after this long without a sample. OpenTelemetry sends one a minute by default.
 """
 _SENDERS_MAX = 500
 _SERIES_MAX = 600
@@ -52,20 +49,42 @@ class SenderRow(NamedTuple):
 async def fill_tables(visit: PageVisit) -> None:
     """Render the table of machines, with the most heavily used first, and the table of runtimes."""
     at, window = visit.address, visit.window()
-    wanted: dict[str, Any] = {"service": at.text("service"), "top": _SENDERS_MAX}
-    machines = await visit.ask(MachinesQuery(**visit.scope(window), **wanted))
-    runtimes = await visit.ask(RuntimesQuery(**visit.scope(window), **wanted))
+    wanted: dict[str, Any] = visit.scope(window) | {
+        "service": at.text("service"),
+        "top": _SENDERS_MAX,
+    }
+    # Rank all senders by a few samples, and then read the other samples of one page only.
+    of_machines, of_runtimes = MachinesQuery(**wanted), RuntimesQuery(**wanted)
+    columns, own_columns = measures.MACHINE_COLUMNS, measures.RUNTIME_COLUMNS
+    machines = await visit.ask(of_machines.focused(**_ranking(columns[:3])))
     if not machines.machines:
         visit.show("machines", "no_samples")
         return
     first, size = at.number("first", _SENDERS_MAX), limits.CONSOLE_PAGE
-    rows = _rows(machines.machines, window, measures.MACHINE_COLUMNS[:3])
-    columns, shares = measures.MACHINE_COLUMNS, measures.CONTAINER_LIMITS
-    visit.show("machines", "machines", rows[first : first + size], columns, shares)
-    others = _rows(runtimes.runtimes, window, measures.RUNTIME_COLUMNS[:1])
-    visit.show("pager", "sender_pager", first, size, len(rows), machines.more or runtimes.more)
-    skip = at.number("skip", max(len(others) - 1, 0))
-    visit.show("runtimes", "paged_runtimes", others, measures.RUNTIME_COLUMNS, skip, size)
+    rows = _rows(machines.machines, window, columns[:3])[first : first + size]
+    if names := [each.sender.machine for each in rows]:
+        detailed = (await visit.ask(of_machines.focused(machines=names))).machines
+        rows = _rows([each for each in detailed if each.machine in names], window, columns[:3])
+    visit.show("machines", "machines", rows, columns, measures.CONTAINER_LIMITS)
+    runtimes = await visit.ask(of_runtimes.focused(**_ranking(own_columns[:1])))
+    skip = at.number("skip", max(len(runtimes.runtimes) - 1, 0))
+    rows = _rows(runtimes.runtimes, window, own_columns[:1])[skip : skip + size]
+    if keys := {_key_of(each.sender) for each in rows}:
+        on, services, _ = map(list, zip(*keys, strict=True))
+        found = await visit.ask(of_runtimes.focused(machines=on, services=services, is_whole=True))
+        rows = _rows([e for e in found.runtimes if _key_of(e) in keys], window, own_columns[:1])
+    visit.show("runtimes", "paged_runtimes", rows, own_columns, skip, size, len(runtimes.runtimes))
+    visit.show("pager", "sender_pager", first, size, machines, runtimes)
+
+
+def _ranking(order: Sequence[Measure]) -> dict[str, list[str]]:
+    names = [name for each in order for name in each.quantity.names]
+    return {"ranked_by": [each.of or each.key for each in order], "names": names}
+
+
+def _key_of(sender: SampledMachine | SampledRuntime) -> tuple[str, str, str]:
+    assert isinstance(sender, SampledRuntime), "only the rows of runtimes are passed"
+    return sender.machine, sender.service, sender.instance
 
 
 async def fill_charts(visit: PageVisit) -> None:
@@ -128,9 +147,9 @@ def _rows(
     rows = []
     for sender in senders:
         time_ms = max((each.time_ms for each in sender.samples), default=0)
-        recent = (each for each in sender.samples if time_ms - each.time_ms < _STALE_MS)
+        recent = (each for each in sender.samples if time_ms - each.time_ms < STALE_MS)
         readings = readings_of((each.name, each.labels, each.value) for each in recent)
-        rows.append(SenderRow(sender, readings, time_ms, window.until_ms - time_ms >= _STALE_MS))
+        rows.append(SenderRow(sender, readings, time_ms, window.until_ms - time_ms >= STALE_MS))
 
     def height(row: SenderRow) -> float:
         # Rounded, so that rows do not change places at every update.
@@ -190,4 +209,4 @@ def _lines(
 def _joined_ms(lines: Sequence[Points], step_ms: int) -> float:
     """Return the longest time between two points that a chart still joins with a line."""
     distances = [b[0] - a[0] for line in lines for a, b in pairwise(line)]
-    return max(step_ms, min(2 * median_low(distances or [0]), _STALE_MS))
+    return max(step_ms, min(2 * median_low(distances or [0]), STALE_MS))

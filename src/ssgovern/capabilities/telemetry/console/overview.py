@@ -20,6 +20,7 @@ from ssgovern.api.http.console.views import ServiceFlag
 from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
 from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.capabilities.telemetry.answers import CallGraph
 from ssgovern.capabilities.telemetry.changes.bodies import SystemChanges
 from ssgovern.capabilities.telemetry.console import graph
 from ssgovern.capabilities.telemetry.console.addresses import (
@@ -27,6 +28,7 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     CHANGES,
     HOME,
     PageAddress,
+    TimeWindow,
     url,
 )
 from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
@@ -35,7 +37,11 @@ from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
 from ssgovern.capabilities.telemetry.console.graph import JudgedService
 from ssgovern.capabilities.telemetry.console.lookups import collector_facts
 from ssgovern.capabilities.telemetry.console.traffic import whole_traffic
-from ssgovern.capabilities.telemetry.queries import RuleCountsQuery, TopologyQuery
+from ssgovern.capabilities.telemetry.queries import (
+    RuleCountsQuery,
+    ServiceCallsQuery,
+    TopologyQuery,
+)
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, visible_in
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
@@ -43,10 +49,11 @@ from ssgovern.runtime.tasks import TaskGroup
 
 T = TypeVar("T")
 
-_SHOWN = 6
+_SHOWN, _CHANGES_SHOWN = 12, 6
 _NAMED = 3
-_NAMESPACES_MAX = 8
-_EDGES_MAX = 2_000
+_NAMESPACES_MAX = 32
+_SERVICES_MAX, _EDGES_MAX = 5_000, 500
+"""The most services from an older collector, and the most edges that explain slow services."""
 _CHANGES_RANGE = "6h"
 _REFUSED_SHARE, _REFUSED_CALLS_MIN = 0.1, 20
 """The bounds of the alarm `refused` that the manual recommends."""
@@ -90,6 +97,15 @@ async def _firing(site: Site, call: ConsoleCall) -> list[ShownAlarm] | SsGovernE
     return await call.queries.briefly(("firing", reach), ask)
 
 
+async def _are_alarms_partial(site: Site, call: ConsoleCall) -> bool:
+    async def ask() -> bool:
+        telemetry = site.backend.services["telemetry"]
+        return await AlarmOperations(telemetry, site.backend.cluster_client, None).is_complete()
+
+    # If the alarms cannot be read at all, `_firing` has the reason.
+    return await call.queries.briefly(("alarms-complete",), ask) is False
+
+
 async def _count(site: Site, call: ConsoleCall) -> Response:
     found = await _firing(site, call)
     loud = [] if isinstance(found, SsGovernError) else [e for e in found if not e.silenced]
@@ -107,12 +123,25 @@ async def _alarms_of_service(site: Site, call: ConsoleCall, key: ServiceKey) -> 
     return call.renderer.piece("telemetry_alarmed", own, words, _NAMED)
 
 
+async def _graph(visit: PageVisit, window: TimeWindow) -> CallGraph:
+    """Return all services, and only the edges that may show why a service is slow."""
+    every = ServiceCallsQuery(**visit.scope(window), top=_SERVICES_MAX)
+    found = await visit.ask(every.focused(is_whole=True, has_callers=False))
+    bounds, edges = visit.address.bounds, []
+    if slow := [each.service for each in found.services if bounds.of(each.service).is_slow(each)]:
+        around = TopologyQuery(**visit.scope(window), top=_EDGES_MAX)
+        edges = (await visit.ask(around.focused(services=slow))).edges
+    return CallGraph(**dict(found), edges=edges)
+
+
 async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
     found, missing, called, refusing = [], [], [], []
     for visit in visits:
         await visit.load_bounds()
         window = visit.window("1m", settled=True)._replace(until_ms=visit.now_ms + 1)
-        calls = await visit.ask(TopologyQuery(**visit.scope(window), top=_EDGES_MAX))
+        calls = await _graph(visit, window)
+        if calls.more:
+            missing.append("an older collector judges only the busiest services: upgrade it")
         called += [(visit.address.namespace, each.service) for each in calls.services]
         found += [
             Trouble(visit.address, each)
@@ -120,7 +149,8 @@ async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
             if each.condition in ("failing", "slow")
         ]
         try:
-            counts = (await visit.ask(RuleCountsQuery(**visit.scope(window)))).counts
+            of_rules = RuleCountsQuery(**visit.scope(window)).focused(is_whole=True)
+            counts = (await visit.ask(of_rules)).counts
         except UnsupportedTypeError as error:
             # The collector is older than this node. Its calls are still worth showing.
             counts = []
@@ -139,10 +169,12 @@ def _severity(trouble: Trouble) -> tuple[float, float]:
 
 
 async def _changes(visits: Sequence[PageVisit]) -> SystemChanges:
-    lists = [await changes_in(each, each.window(_CHANGES_RANGE), "", _SHOWN) for each in visits]
+    lists = [
+        await changes_in(each, each.window(_CHANGES_RANGE), "", _CHANGES_SHOWN) for each in visits
+    ]
     found = sorted((e for each in lists for e in each.changes), key=lambda each: -each.time_ms)
     missing = dict.fromkeys(why for each in lists for why in each.missing)
-    return SystemChanges(changes=found[:_SHOWN], missing=list(missing))
+    return SystemChanges(changes=found[:_CHANGES_SHOWN], missing=list(missing))
 
 
 def _named(namespace: str, service: str) -> str:
@@ -193,10 +225,16 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
     renderer, namespaces = call.renderer, await _namespaces(site, call)
     async with TaskGroup() as tasks:
         firing = tasks.create_task(_firing(site, call))
-        judging = tasks.create_task(_asked(site, call, namespaces, _troubles))
+        doubting = tasks.create_task(_are_alarms_partial(site, call))
         listing = tasks.create_task(_asked(site, call, namespaces, _changes))
-        counting = tasks.create_task(_asked(site, call, namespaces, whole_traffic))
-    alarms, troubles, changes = firing.result(), judging.result(), listing.result()
+        # The charts come second, so that they do not delay the verdict on a busy collector.
+        troubles = await _asked(site, call, namespaces, _troubles)
+        traffic = (
+            troubles
+            if isinstance(troubles, SsGovernError)
+            else await _asked(site, call, namespaces, whole_traffic)
+        )
+    alarms, changes = firing.result(), listing.result()
 
     bad: list[str] = []
     notes: list[str] = []
@@ -233,9 +271,12 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
         reason(into, condition, names)
     reason(notes, "refusing", [_named(*each) for each in troubles.refusing])
     reason(notes, "unknown_calls", troubles.missing)
+    reason(notes, "unchecked", namespaces[_NAMESPACES_MAX:] if has_collector else ())
+    reason(notes, "losing", (await collector_facts(site, call)).losing)
+    if doubting.result():
+        notes.append(renderer.say("telemetry_why_partial_alarms"))
 
     newest = next((each.namespace for each in changes.changes), "")
-    traffic = counting.result()
     if isinstance(traffic, SsGovernError):
         charts = renderer.piece("telemetry_no_traffic", renderer.fault(traffic)) * has_collector
     else:
@@ -250,7 +291,7 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
             "telemetry_troubles",
             troubles.found,
             _SHOWN,
-            is_known[1],
+            is_known[1] and not troubles.missing,
             has_collector,
             namespaces[_NAMESPACES_MAX:],
         ),

@@ -75,7 +75,9 @@ async def fill(visit: PageVisit) -> None:
     window, whole = await _series(visit, key.service)
     scope = visit.scope(window)
     calls = {**scope, "service": key.service, "caller": at.text("caller")}
-    near = await visit.ask(TopologyQuery(**scope, around=key.service, top=_NEIGHBOURS_MAX))
+    around = TopologyQuery(**scope, around=key.service, top=_NEIGHBOURS_MAX)
+    near = await visit.ask(around.focused(services=[key.service], is_whole=True))
+    near.edges.sort(key=lambda e: graph.condition_of(e, at.bounds.of(e.callee)) == "ok")
     callers = [each for each in near.edges if each.callee == key.service]
     callees = [each for each in near.edges if each.caller == key.service]
     size = limits.CONSOLE_PAGE
@@ -168,7 +170,8 @@ async def _series(visit: PageVisit, service: str) -> tuple[TimeWindow, CallSerie
 async def _has_open_breaker(visit: PageVisit, service: str, window: TimeWindow) -> bool:
     """Whether a caller's breaker for the service was open at the end of the range."""
     end = window._replace(since_ms=window.until_ms - _QUIET_MS)
-    found = await visit.ask(RuntimesQuery(**visit.scope(end), name="process.breakers.open"))
+    query = RuntimesQuery(**visit.scope(end), name="process.breakers.open")
+    found = await visit.ask(query.focused(is_whole=True, label=f"service={service}"))
     samples = (sample for each in found.runtimes for sample in each.samples)
     return any(each.value and each.labels == f"service={service}" for each in samples)
 
@@ -212,7 +215,8 @@ async def _refused(visit: PageVisit, service: str, window: TimeWindow) -> Points
     """
     query = SampleSeriesQuery(**visit.scope(window), name="process.calls.refused")
     rates: dict[int, float] = {}
-    for series in (await visit.ask(query)).series:
+    sampled = await visit.ask(query.focused(is_whole=True, label=f"service={service}"))
+    for series in sampled.series:
         if f"service={service}" in series.labels.split(","):
             for time_ms, mean, _ in series.points:
                 rates[time_ms] = rates.get(time_ms, 0) + mean

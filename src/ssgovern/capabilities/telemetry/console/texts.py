@@ -236,6 +236,13 @@ _TEXTS: dict[str, tuple[str, str]] = {
     ),
     "stale": ("last seen", "最后上报"),
     "unsampled": ("no samples of the machine", "没有机器的采样"),
+    "senders_left_out": (
+        (
+            "{machines} machines and {runtimes} processes with less load are not shown: enter a"
+            " service to see its own."
+        ),
+        "另有 {machines} 台机器和 {runtimes} 个进程负载较低，未显示：请输入服务名查看。",
+    ),
     "senders_more": (
         "There are more: enter a service to see its own.",
         "还有更多：请输入服务名查看。",

@@ -113,7 +113,8 @@ class TopologyPage:
         tops = [each for each in _TOPS if len(hops) > int(_TOPS[0])]
         visit.show("choices", "choices", around, depth, top, tops, *_layers(whole))
         await _show_picture(visit, scene)
-        counts = len(picture.edges), len(hops), whole.more
+        left_out = 0 if around else whole.left_out
+        counts = len(picture.edges), len(hops) + left_out, whole.more and not left_out
         visit.show("caption", "caption", *counts, is_certain, BOUNDS_ITEM)
         if at.text("around") and not at.text("q"):
             near = {name for pair in hops for name in pair}
@@ -180,7 +181,7 @@ async def _graph(
         lane=lane,
         version=version,
     )
-    return await visit.ask(query)
+    return await visit.ask(query.focused(has_all_services=not focus[0]))
 
 
 def _by_pair(found: CallGraph) -> dict[Pair, CallEdge]:

@@ -32,7 +32,7 @@ async def whole_traffic(visits: Sequence[PageVisit]) -> Traffic | None:
     calls, errors = Counter[int](), Counter[int]()
     rates: dict[int, float] = {}
     for visit in visits:
-        found = await visit.ask(CallSeriesQuery(**visit.scope(window)))
+        found = await visit.ask(CallSeriesQuery(**visit.scope(window)).focused(is_counting=True))
         step_ms = max(step_ms, found.step_ms)
         for point in (point for each in found.series for point in each.points):
             calls[point.time_ms] += point.calls

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
@@ -55,6 +56,12 @@ class RecentTable(Generic[K, V]):
         self._new[key] = value
 
 
+@lru_cache(32_768)
+def _place_of(sender: str) -> str:
+    # Processes reach a collector on their own machine by IPv4 or by IPv6.
+    return socket.gethostname() if is_loopback(sender) else sender
+
+
 class AddressBook:
     """Maps the addresses found in client spans to the services that answer at them."""
 
@@ -90,8 +97,7 @@ class AddressBook:
         """
         if not sender:
             return named
-        # Processes reach a collector on their own machine by IPv4 or by IPv6.
-        place = socket.gethostname() if is_loopback(sender) else sender
+        place = _place_of(sender)
         known = self._machines.get(place)
         if named and known != named:
             self._machines.put(place, named if known is None else "")

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Mapping, MutableSequence
+from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
+from functools import lru_cache
+from typing import NamedTuple
 
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
@@ -12,8 +14,10 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import (
+    CACHED_RESOURCE_BYTES_MAX,
     Emitter,
     TelemetryBatch,
+    hashed,
     service_name,
     short,
 )
@@ -23,6 +27,10 @@ from ssgovern.model import DEFAULT_NAMESPACE
 _PRODUCTION = ("production", "prod", "prd")
 _NOT_IN_NAMES = re.compile(r"[^\w.-]+")
 _LINKS_MAX = 32
+_CACHED_POINT_BYTES_MAX = 512
+"""Every export repeats its resource and its points' attributes, so the usual ones are cached."""
+_ADDED_ON_THE_WAY = ("k8s.", "cloud.", "container.image.")
+"""An OpenTelemetry Collector adds these once it knows the pod, which may be after an export."""
 
 CheckCount = Callable[[int], None]
 """Counts the members of an array or map before they are read, and raises if there are too many."""
@@ -126,36 +134,123 @@ def cut_span(encoded: bytes, check: CheckCount) -> bytes:
     return span.SerializeToString()
 
 
-def emitter_of(resource: Resource, namespace: str, batch: TelemetryBatch) -> tuple[Emitter, str]:
-    """Return the process that sent some telemetry, and its lane, from an OTLP resource.
+class PointAttributes(NamedTuple):
+    """The attributes of a metric's point, sorted by their keys."""
 
-    The process belongs to the namespace that its attributes name, or else to `namespace`. If that
-    is the default, an environment other than production gets a namespace of its own.
-    """
-    check = batch.check_attributes
+    pairs: tuple[tuple[str, str], ...]
+    labels: str
+    """The form for samples."""
+    document: str
+    """The form for applications' metrics: a JSON object without spaces."""
+    is_cut: bool
+    """Whether `document` lacks something."""
+
+
+def labels_text(labels: Mapping[str, str]) -> str:
+    """Return the labels of a sample as they are stored."""
+    return short(",".join(f"{key}={labels[key]}" for key in sorted(labels)))
+
+
+def point_attributes(attributes: Sequence[KeyValue], check: CheckCount) -> PointAttributes:
+    """Read the attributes of a point."""
+    check(count := len(attributes))
+    if count <= limits.METRICS_ATTRIBUTES_MAX:
+        encoded = tuple(map(KeyValue.SerializeToString, attributes[:]))
+        if sum(map(len, encoded)) <= _CACHED_POINT_BYTES_MAX:
+            found, nested = _cached_point(encoded)
+            if nested:
+                check(nested)
+            return found
+    return _of_point(attributes, check)
+
+
+@lru_cache(16_384)
+def _cached_point(encoded: tuple[bytes, ...]) -> tuple[PointAttributes, int]:
+    counts: list[int] = []
+    return _of_point(map(KeyValue.FromString, encoded), counts.append), sum(counts)
+
+
+def _of_point(attributes: Iterable[KeyValue], check: CheckCount) -> PointAttributes:
+    texts = texts_of(attributes, check)
+    pairs = tuple(sorted(texts.items()))
+    kept = {short(key): short(value) for key, value in pairs[: limits.METRICS_ATTRIBUTES_MAX]}
+    document = json.dumps(kept, separators=(",", ":"))
+    return PointAttributes(pairs, labels_text(texts), document, kept != texts)
+
+
+class ResourceFields(NamedTuple):
+    """What an OTLP resource says about its process."""
+
+    namespace: str
+    environment: str
+    """The namespace that its environment calls for; empty in production."""
+    service: str
+    instance: str
+    version: str
+    machine: str
+    pid: str
+    lane: str
+    encoded: bytes
+    identity: int
+    """A hash of the attributes that tell it from other resources, in whatever order they come."""
+
+
+def resource_fields(resource: Resource, check: CheckCount) -> ResourceFields:
+    """Read a resource."""
+    if len(encoded := resource.SerializeToString()) > CACHED_RESOURCE_BYTES_MAX:
+        return _of_resource(resource, encoded, check)
+    found, count = _cached_resource(encoded)
+    check(count)
+    return found
+
+
+@lru_cache(16_384)
+def _cached_resource(encoded: bytes) -> tuple[ResourceFields, int]:
+    counts: list[int] = []
+    return _of_resource(Resource.FromString(encoded), encoded, counts.append), sum(counts)
+
+
+def _of_resource(resource: Resource, encoded: bytes, check: CheckCount) -> ResourceFields:
     check(len(resource.attributes))
     texts = texts_of(resource.attributes, check)
 
     def first(*keys: str) -> str:
         return next((texts[key] for key in keys if texts.get(key)), "")
 
-    if resource.ByteSize() > limits.TELEMETRY_RECORD_BYTES_MAX:
-        resource = Resource(attributes=attributes_of(cut_texts(texts)))
-    service = service_name(first("service.name")) or "unknown_service"
+    if len(encoded) > limits.TELEMETRY_RECORD_BYTES_MAX:
+        encoded = Resource(attributes=attributes_of(cut_texts(texts))).SerializeToString()
     environment = first("deployment.environment.name", "deployment.environment")
-    if namespace == DEFAULT_NAMESPACE and environment.lower() not in ("", *_PRODUCTION):
-        own = _NOT_IN_NAMES.sub("-", service_name(environment))
-        # A token that is limited to the default namespace must keep working.
-        namespace = own if batch.may_write(own, service) else namespace
-    machine = short(first("host.name", "k8s.pod.name", "host.id", "container.id"))
-    machine = batch.machine_of(machine)
-    process = ":".join(filter(None, (machine, first("process.pid"))))
-    emitter = Emitter(
-        first("ssg.namespace") or namespace,
-        service,
-        short(first("service.instance.id") or process),
+    is_production = environment.lower() in _PRODUCTION
+    # The resources of a Collector's receivers may differ in nothing but their pod.
+    is_named = first("telemetry.sdk.name") and first("service.instance.id", "host.name")
+    own = sorted(e for e in texts.items() if not (is_named and e[0].startswith(_ADDED_ON_THE_WAY)))
+    return ResourceFields(
+        first("ssg.namespace"),
+        "" if is_production else _NOT_IN_NAMES.sub("-", service_name(environment)),
+        service_name(first("service.name")) or "unknown_service",
+        short(first("service.instance.id")),
         short(first("service.version")),
-        machine,
-        resource.SerializeToString(),
+        short(first("host.name", "k8s.pod.name", "host.id", "container.id")),
+        first("process.pid"),
+        short(first("ssg.lane")),
+        encoded,
+        hashed(repr(own).encode()),
     )
-    return emitter, short(first("ssg.lane"))
+
+
+def emitter_of(
+    resource: Resource, namespace: str, batch: TelemetryBatch
+) -> tuple[Emitter, ResourceFields]:
+    """Return the process that sent some telemetry, and the fields of its OTLP resource.
+
+    The process belongs to the namespace that its attributes name, or else to `namespace`. If that
+    is the default, an environment other than production gets a namespace of its own.
+    """
+    fields = resource_fields(resource, batch.check_attributes)
+    named, environment, service, instance, version, machine, pid, _, encoded, _ = fields
+    # A token that is limited to the default namespace must keep working.
+    if namespace == DEFAULT_NAMESPACE and environment and batch.may_write(environment, service):
+        namespace = environment
+    machine = batch.machine_of(machine)
+    instance = instance or short(":".join(filter(None, (machine, pid))))
+    return Emitter(named or namespace, service, instance, version, machine, encoded), fields

@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 import re
 import struct
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import IntEnum
+from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -27,6 +28,7 @@ CELL_MIN, CELL_MAX = -320, 272
 They stand for durations of about a microsecond, and of about a day and a half.
 """
 DURATION_US_MAX = 86_400_000_000
+CACHED_RESOURCE_BYTES_MAX = 4_096
 OTHER = "(other)"
 FAILED_CLASSES = (0, 5)
 """The status classes of failed calls: no answer, and 5xx or whatever counts as one."""
@@ -57,6 +59,9 @@ class CallView(IntEnum):
         return self in (CallView.CALLER, CallView.CALLER_SPANS, CallView.RETRIED)
 
 
+CALLERS_VIEWS = frozenset(int(view) for view in CallView if view.is_callers)
+
+
 class Emitter(NamedTuple):
     """The process that spans and logs come from."""
 
@@ -71,12 +76,26 @@ class Emitter(NamedTuple):
     @property
     def id(self) -> int:
         """A hash of all fields."""
-        return hashed(repr(self).encode())
+        is_usual = len(self.resource) + len(self.namespace) <= CACHED_RESOURCE_BYTES_MAX
+        return (_cached_id_of if is_usual else _id_of)(self)
 
     @property
     def served_as(self) -> str:
         """Its instance. The workers of a server are one, which is all that callers can tell."""
-        return _PID.sub("", self.instance)
+        return _PID.sub("", self.instance) if "#" in self.instance else self.instance
+
+
+def _id_of(emitter: Emitter) -> int:
+    return hashed(repr(emitter).encode())
+
+
+_cached_id_of = lru_cache(16_384)(_id_of)
+
+
+@lru_cache(1_024)
+def check_namespace(name: str) -> None:
+    """Like `check_name`, but remember the valid names, which every request repeats."""
+    check_name("namespace", name)
 
 
 class CallName(NamedTuple):
@@ -175,20 +194,28 @@ class TelemetryBatch:
     retried: dict[CallKey, CallHistogram] = field(default_factory=dict)
     attempts: dict[AttemptName, CallHistogram] = field(default_factory=dict)
     """The calls and retried attempts again, by the instance that received them."""
-    signs: Counter[SignKey] = field(default_factory=Counter)
+    signs: dict[SignKey, int] = field(default_factory=lambda: defaultdict(int))
     samples: list[tuple[SampleName, int, float, bool]] = field(default_factory=list)
     """The samples, as (name, time in milliseconds, value, whether the value is a running total)."""
     metrics: list[SentPoint] = field(default_factory=list)
     """The points of applications' own metrics."""
     rules: list[tuple[RuleName, int, tuple[int, ...]]] = field(default_factory=list)
     """The counts of rules, as (name, time in seconds, the counts of a `RulePoint`)."""
-    losses: Counter[LossName] = field(default_factory=Counter)
+    losses: dict[LossName, int] = field(default_factory=lambda: defaultdict(int))
     denied: str = ""
     """A service whose telemetry was refused because the sender lacks the right; else empty."""
     items: int = 0
     """The number of items in the request, whether or not they are kept."""
     groups: int = 0
     attributes: int = 0
+    plausible_us: range = field(init=False)
+    """The range of timestamps that are stored unchanged."""
+
+    def __post_init__(self) -> None:
+        self.plausible_us = range(
+            self.now_ms * 1000 - telemetry_limits.TELEMETRY_PAST_S * 10**6,
+            self.now_ms * 1000 + telemetry_limits.TELEMETRY_FUTURE_S * 10**6,
+        )
 
     def __len__(self) -> int:
         return (
@@ -202,12 +229,12 @@ class TelemetryBatch:
         )
 
     @property
-    def dropped(self) -> Counter[str]:
+    def dropped(self) -> dict[str, int]:
         """The number of items that the collector did not keep, by reason."""
-        found: Counter[str] = Counter()
+        found: dict[str, int] = {}
         for name, count in self.losses.items():
             if name.why not in _KEPT:
-                found[name.why] += count
+                found[name.why] = found.get(name.why, 0) + count
         return found
 
     def check_groups(self, count: int) -> None:
@@ -248,7 +275,7 @@ class TelemetryBatch:
         if self.items > (most := telemetry_limits.TELEMETRY_ITEMS_MAX):
             raise LimitExceededError(f"more than {most} items: send smaller batches", limit=most)
         try:
-            check_name("namespace", emitter.namespace)
+            check_namespace(emitter.namespace)
         except SsGovernError:
             self.losses[LossName("", "", what, "invalid")] += count
             return False
@@ -311,16 +338,6 @@ class TelemetryBatch:
             for id_, count in ids.items():
                 self.lose(self.emitters[id_], what, why, count)
         self.spans, self.logs, self.simultaneous = SpanTable(), [], []
-
-    @property
-    def plausible_us(self) -> range:
-        """The range of timestamps that are stored unchanged."""
-        now_us = self.now_ms * 1000
-        past_us, future_us = (
-            telemetry_limits.TELEMETRY_PAST_S * 10**6,
-            telemetry_limits.TELEMETRY_FUTURE_S * 10**6,
-        )
-        return range(now_us - past_us, now_us + future_us)
 
     def time_us(self, emitter: Emitter, what: str, claimed_us: int, count: int = 1) -> int:
         """Return the timestamp that a sender gave, or the time of arrival if it is implausible."""

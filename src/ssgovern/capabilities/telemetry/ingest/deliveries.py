@@ -22,7 +22,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
-from ssgovern.capabilities.telemetry.ingest.batch import TelemetryBatch
+from ssgovern.capabilities.telemetry.ingest.batch import TelemetryBatch, check_namespace
 from ssgovern.capabilities.telemetry.ingest.logs import read_logs
 from ssgovern.capabilities.telemetry.ingest.otlp_json import protobuf_of
 from ssgovern.capabilities.telemetry.ingest.otlp_spans import read_spans
@@ -30,7 +30,7 @@ from ssgovern.capabilities.telemetry.ingest.repairs import with_valid_texts
 from ssgovern.capabilities.telemetry.ingest.reports import read_report
 from ssgovern.capabilities.telemetry.ingest.samples import read_metrics
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
-from ssgovern.model import DEFAULT_NAMESPACE, Reach, check_name
+from ssgovern.model import DEFAULT_NAMESPACE, Reach
 
 Signal = Literal["traces", "logs", "metrics", "report"]
 
@@ -92,7 +92,7 @@ def batch_of(
     Raises InvalidArgumentError, LimitExceededError, or PermissionDeniedError if the sender may
     write none of it.
     """
-    check_name("namespace", delivery.namespace)
+    check_namespace(delivery.namespace)
     batch = TelemetryBatch(now_ms, delivery.writable, partial(book.machine_at, delivery.sender))
     match delivery.signal:
         case "traces":

@@ -111,13 +111,14 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
     request_hash, is_timed = hashed(digest) >> 23, True
     resources = decode(ExportLogsServiceRequest, body).resource_logs
     batch.check_groups(len(resources))
-    for resource in resources:
-        batch.check_groups(len(resource.scope_logs))
-        count = sum(len(scope.log_records) for scope in resource.scope_logs)
+    for resource in resources[:]:
+        batch.check_groups(len(scopes := resource.scope_logs))
+        of_scopes = [(scope.scope.name, scope.log_records) for scope in scopes[:]]
+        count = sum(len(records) for _, records in of_scopes)
         if not count:
             continue
-        emitter, lane = emitter_of(resource.resource, namespace, batch)
-        emitter = under_registered_id(emitter, book)
+        emitter, described = emitter_of(resource.resource, namespace, batch)
+        emitter, lane = under_registered_id(emitter, book), described.lane
         if not batch.admits(emitter, "logs", count):
             continue
         emitter_id = batch.note_emitter(emitter)
@@ -125,9 +126,9 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
         # whose own times are only in milliseconds.
         records = [
             (record.time_unix_nano or seen_ns, seen_ns, logger, record)
-            for scope in resource.scope_logs
-            for logger in [{"logger": scope.scope.name} if scope.scope.name else {}]
-            for record in scope.log_records[:]
+            for name, some in of_scopes
+            for logger in [{"logger": name} if name else {}]
+            for record in some[:]
             for seen_ns in [record.observed_time_unix_nano]
         ]
         records.sort(key=itemgetter(0, 1))
@@ -136,8 +137,8 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
         if first_us == last_us:
             batch.simultaneous.append(range(len(batch.logs), len(batch.logs) + count))
         for time_ns, seen_ns, logger, record in records:
-            batch.check_attributes(len(record.attributes))
-            attributes = logger | texts_of(record.attributes, batch.check_attributes)
+            batch.check_attributes(len(pairs := record.attributes))
+            attributes = logger | texts_of(pairs[:], batch.check_attributes)
             time_us = time_ns // 1000
             fields = LogFields(
                 time_us or batch.now_ms * 1000,

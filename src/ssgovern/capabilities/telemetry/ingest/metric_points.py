@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.metric_answers import MetricKind
@@ -39,14 +39,16 @@ class SentPoint(NamedTuple):
     """One data point, as its process sent it."""
 
     series: SeriesName
-    stream: int
-    """Identifies the series. All collectors compute the same value; a restart changes it."""
+    identity: tuple[Hashable, ...]
+    """Identifies the series, beginning with its process. A restart changes it."""
+    spelled: tuple[str, int]
+    """The process as older collectors identify it, by the encoded bytes of its resource."""
     is_delta: bool
     start_ms: int
     """The time at which the total was 0; 0 if that is unknown."""
     time_ms: int
     value: float
-    """A gauge's value, a counter's total, or the number of a histogram's values."""
+    """A counter's total, the number of a histogram's values, or a gauge's value (NaN: it ended)."""
     sum: float = 0.0
     buckets: bytes = b""
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import math
-from collections.abc import Sequence
+from itertools import compress
 from typing import Any
 
 from opentelemetry.proto.metrics.v1 import metrics_pb2 as otlp
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.ingest.attributes import texts_of
+from ssgovern.capabilities.telemetry.ingest.attributes import point_attributes
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, TelemetryBatch, hashed, short
 from ssgovern.capabilities.telemetry.ingest.metric_points import (
     EXPORTS,
@@ -39,22 +38,28 @@ class ProcessMetrics:
     """
 
     def __init__(
-        self, batch: TelemetryBatch, sender: Emitter, instance: str, metrics: Sequence[Any]
+        self,
+        batch: TelemetryBatch,
+        sender: Emitter,
+        identity: int,
+        instance: str,
+        *,
+        has_deltas: bool,
     ) -> None:
         self._batch, self._sender, self._instance = batch, sender, instance
-        self._process = sender.namespace, hashed(sender.resource)
+        self._process = sender.namespace, identity
+        self._spelled = sender.namespace, hashed(sender.resource)
         # A summary has no temporality. Micrometer gives it that of its other metrics.
-        self._has_delta_summaries = b"io.micrometer" in sender.resource and any(
-            _DELTA in (each.sum.aggregation_temporality, each.histogram.aggregation_temporality)
-            for each in metrics
-        )
+        self._has_delta_summaries = b"io.micrometer" in sender.resource and has_deltas
 
     def add_export(self, time_ns: int) -> None:
         """Record that the process has sent metrics of any kind, the latest for this time."""
-        batch, stream = self._batch, hashed(repr((self._process, self._sender.instance)).encode())
+        batch, identity = self._batch, (self._process, self._sender.instance)
         time_ms = time_ns // 10**6 if time_ns // 1000 in batch.plausible_us else batch.now_ms
         series = self._series(EXPORTS, "counter", "", "", "{}")
-        point = SentPoint(series, stream, is_delta=False, start_ms=0, time_ms=time_ms, value=0.0)
+        point = SentPoint(
+            series, identity, self._spelled, is_delta=False, start_ms=0, time_ms=time_ms, value=0.0
+        )
         batch.metrics.append(point)
 
     def add(self, scope: str, metric: otlp.Metric, form: str) -> None:
@@ -70,14 +75,17 @@ class ProcessMetrics:
             batch.lose(sender, ANY_METRIC, "ignored", len(points.data_points))
             return
         described = short(metric.name), kind, short(metric.unit), short(metric.description)
-        for point in points.data_points:
-            batch.check_attributes(len(point.attributes))
-            attributes = sorted(texts_of(point.attributes, batch.check_attributes).items())
+        for point in points.data_points[:]:
+            attributes = point_attributes(point.attributes, batch.check_attributes)
             value, total = _values(point) if kind != "histogram" else (point.count, point.sum)
-            if point.flags & otlp.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK or math.isnan(value):
+            if point.flags & otlp.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK:
+                if kind != "gauge":
+                    continue
+                value = math.nan
+            elif math.isnan(value):
                 continue
             buckets = _buckets(form, point, batch)
-            is_finite = abs(value) <= _VALUE_MAX and abs(total) <= _VALUE_MAX
+            is_finite = not abs(value) > _VALUE_MAX and abs(total) <= _VALUE_MAX
             if buckets is None or not is_finite or (value < 0 and kind != "gauge"):
                 batch.lose(sender, ANY_METRIC, "invalid")
                 continue
@@ -85,14 +93,15 @@ class ProcessMetrics:
             start_ns = 0 if form == "gauge" else point.start_time_unix_nano
             # The start time tells apart the processes that send the same resource.
             run = start_ns if start_ns and not is_delta else sender.instance
-            identity = self._process, scope, metric.name, kind, attributes, run
+            identity = self._process, scope, metric.name, kind, attributes.pairs, run
             has_start = 0 < start_ns < point.time_unix_nano and kind != "gauge"
             age_ms = max((point.time_unix_nano - start_ns) // 10**6, 1)
             start_ms = max(time_ms - age_ms, 0) if has_start else 0
-            series = self._series(*described, self._encoded(attributes))
-            stream = hashed(repr(identity).encode())
+            if attributes.is_cut:
+                batch.lose(sender, ANY_METRIC, "cut")
+            named = self._series(*described, attributes.document), identity, self._spelled
             figures = float(value), total, packed(buckets)
-            batch.metrics.append(SentPoint(series, stream, is_delta, start_ms, time_ms, *figures))
+            batch.metrics.append(SentPoint(*named, is_delta, start_ms, time_ms, *figures))
 
     def _series(
         self, name: str, kind: MetricKind, unit: str, description: str, attributes: str
@@ -100,12 +109,6 @@ class ProcessMetrics:
         sender = self._sender
         metric = sender.namespace, sender.service, name, kind, unit, description
         return SeriesName(*metric, sender.version, self._instance, attributes)
-
-    def _encoded(self, attributes: list[tuple[str, str]]) -> str:
-        kept = {short(k): short(v) for k, v in attributes[: limits.METRICS_ATTRIBUTES_MAX]}
-        if list(kept.items()) != attributes:
-            self._batch.lose(self._sender, ANY_METRIC, "cut")
-        return json.dumps(kept, separators=(",", ":"))
 
 
 def _values(point: otlp.NumberDataPoint) -> tuple[float, float]:
@@ -124,15 +127,15 @@ def _buckets(form: str, point: Any, batch: TelemetryBatch) -> Buckets | None:
 
     if form == "histogram" and point.explicit_bounds:
         batch.check_attributes(len(point.explicit_bounds) // 8)
-        bounds = [each for each in point.explicit_bounds if each != math.inf]
-        if len(point.bucket_counts) > len(point.explicit_bounds) + 1 or any(
-            map(math.isnan, bounds)
-        ):
+        bounds, counts = point.explicit_bounds[:], point.bucket_counts[:]
+        if len(counts) > len(bounds) + 1 or any(map(math.isnan, bounds)):
             return None
-        # The outer buckets are open. Their values count as lying at the nearest bound, except
+        if math.inf in bounds:
+            bounds = [each for each in bounds if each != math.inf]
+        # The outer buckets are open, and are stored with both ends at the nearest bound, except
         # that a first bucket above zero begins at zero.
         edges = [min(0.0, *bounds[:1]), *bounds, bounds[-1], bounds[-1]] if bounds else []
-        for low, high, count in zip(edges, edges[1:], point.bucket_counts, strict=False):
+        for low, high, count in compress(zip(edges, edges[1:], counts, strict=False), counts):
             add(low, high, count)
     elif form == "exponential_histogram":
         if not -10 <= point.scale <= 20:

@@ -76,33 +76,34 @@ _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
 def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressBook) -> None:
     """Add the spans of a request to a batch. Raises InvalidArgumentError, LimitExceededError."""
     # Parse the whole request first, to ensure that every stored span can be parsed later.
-    whole = decode(ExportTraceServiceRequest, body)
-    batch.check_groups(len(whole.resource_spans))
-    batch.check_groups(sum(len(each.scope_spans) for each in whole.resource_spans))
+    whole = decode(ExportTraceServiceRequest, body).resource_spans
+    batch.check_groups(len(whole))
     # Use the request's digest to detect retries. Span ids are random, so two identical requests can
     # only be a retry.
     digest = hashlib.sha256(namespace.encode() + b"\0")
     digest.update(body)
     batch.receipt = digest.digest()[:16], 0
     views = decode(EncodedSpansView, body).resources
-    has_thresholds = b"ot=" in body
-    for resource, view in zip(whole.resource_spans, views, strict=True):
-        count = sum(len(scope.spans) for scope in view.scopes)
+    has_thresholds, has_go = b"ot=" in body, _GO_HTTP.encode() in body
+    # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
+    for resource, view in zip(whole[:], views[:], strict=True):
+        batch.check_groups(len(scopes := view.scopes))
+        of_scopes = [scope.spans for scope in scopes[:]]
+        count = sum(map(len, of_scopes))
         if not count:
             continue
-        emitter, lane = emitter_of(resource.resource, namespace, batch)
+        emitter, described = emitter_of(resource.resource, namespace, batch)
         if batch.admits(emitter, "spans", count):
             # Check the number of attributes only if the request is large. An attribute takes at
             # least two bytes, so a smaller request cannot have too many of them.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
-            # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
-            encodings = [each for scope in view.scopes for each in scope.spans[:]]
+            encodings = [each for spans in of_scopes for each in spans[:]]
             emitter = under_registered_id(emitter, book, encodings)
-            names_routes = any(each.scope.name == _GO_HTTP for each in resource.scope_spans)
+            names_routes = has_go and any(e.scope.name == _GO_HTTP for e in resource.scope_spans)
             by_weight = _by_weight(resource, encodings) if has_thresholds else {1.0: encodings}
             for weight, some in by_weight.items():
-                spans = _EmitterSpans(emitter, lane, batch, book, some, weight)
+                spans = _EmitterSpans(emitter, described.lane, batch, book, some, weight)
                 spans.add_all(names_routes=names_routes)
 
 
@@ -177,14 +178,14 @@ class _EmitterSpans:
         If `names_routes` is set, a server span without a route gets the route from its name.
         """
         groups, invalid, corrected = self._grouped(self._encodings)
-        self._batch.lose(self._emitter, "spans", "invalid", invalid)
-        self._batch.lose(self._emitter, "spans", "clock", corrected)
-        for traits in [each for each in groups if each[0] == CLIENT]:
-            if calls_own_port(call_of(traits[2]), groups[traits][2]):
-                del groups[traits]
+        if invalid or corrected:
+            self._batch.lose(self._emitter, "spans", "invalid", invalid)
+            self._batch.lose(self._emitter, "spans", "clock", corrected)
         waits = []
         for traits, group in groups.items():
             kind, call = traits[0], call_of(traits[2])
+            if kind == CLIENT and calls_own_port(call, group[2]):
+                continue
             if self._default_lane:
                 self._batch.add_own_signs(self._emitter, "in-lane", 0, group[3])
             # RabbitMQ pushes messages, so its consumers' spans cover work whatever they are called.
@@ -207,7 +208,8 @@ class _EmitterSpans:
                 self._store(traits, group, "", "", self._default_lane)
         for traits, group in waits:
             self._add_waits(traits, group)
-        self._count_proxied()
+        if self._proxied:
+            self._count_proxied()
 
     def _grouped(self, encodings: list[bytes]) -> tuple[dict[CallTraits, SpanGroup], int, int]:
         plausible, now_us = self._batch.plausible_us, self._batch.now_ms * 1000

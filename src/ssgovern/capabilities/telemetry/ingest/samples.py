@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
@@ -14,7 +15,11 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 from opentelemetry.proto.metrics.v1.metrics_pb2 import AGGREGATION_TEMPORALITY_DELTA
 
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
-from ssgovern.capabilities.telemetry.ingest.attributes import emitter_of, texts_of
+from ssgovern.capabilities.telemetry.ingest.attributes import (
+    emitter_of,
+    labels_text,
+    point_attributes,
+)
 from ssgovern.capabilities.telemetry.ingest.batch import Emitter, SampleName, TelemetryBatch, short
 from ssgovern.capabilities.telemetry.ingest.instance_names import under_registered_id
 from ssgovern.capabilities.telemetry.ingest.metrics import ProcessMetrics
@@ -46,15 +51,35 @@ def add_sample(
     is_total: bool,
 ) -> None:
     """Add one sample, which describes either the sending process (`emitter`) or its machine."""
+    _add(batch, emitter, _source(emitter, name), labels_text(labels), time_ms, value, is_total)
+
+
+def _source(emitter: Emitter, name: str) -> tuple[str, str, str, str, str]:
+    """Return the fields of a `SampleName`, except for its labels."""
+    process = ("", "") if name.startswith(_OF_MACHINES) else (emitter.service, emitter.instance)
+    return emitter.namespace, emitter.machine or emitter.instance, *process, _shared(short(name))
+
+
+@lru_cache(4_096)
+def _shared(name: str) -> str:
+    """Return one copy of a name for the series of all processes, to save memory."""
+    return name
+
+
+def _add(
+    batch: TelemetryBatch,
+    emitter: Emitter,
+    source: tuple[str, str, str, str, str],
+    labels: str,
+    time_ms: int,
+    value: float,
+    is_total: bool,
+) -> None:
     if math.isnan(value) or abs(value) > _VALUE_MAX:
         batch.lose(emitter, "samples", "invalid")
         return
-    process = ("", "") if name.startswith(_OF_MACHINES) else (emitter.service, emitter.instance)
-    joined = ",".join(f"{key}={labels[key]}" for key in sorted(labels))
-    machine = emitter.machine or emitter.instance
-    series = SampleName(emitter.namespace, machine, *process, short(name), short(joined))
     time_ms = batch.time_us(emitter, "samples", time_ms * 1000) // 1000
-    batch.samples.append((series, time_ms, value, is_total))
+    batch.samples.append((SampleName(*source, labels), time_ms, value, is_total))
 
 
 def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressBook) -> None:
@@ -67,52 +92,53 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch, book: Addre
         metrics = [
             (scope.scope.name, metric, kind, getattr(metric, kind))
             for scope in resource.scope_metrics
-            for metric in scope.metrics
+            for metric in scope.metrics[:]
             if (kind := metric.WhichOneof("data"))
         ]
         if not metrics:
             continue
-        sender, _ = emitter_of(resource.resource, namespace, batch)
+        sender, described = emitter_of(resource.resource, namespace, batch)
         emitter = under_registered_id(sender, book)
         count = sum(len(points.data_points) or 1 for *_, points in metrics)
         if not batch.admits(emitter, "samples", count):
             continue
-        own = ProcessMetrics(batch, sender, emitter.instance, [each[1] for each in metrics])
-        times_ns = (
-            each.time_unix_nano for *_, points in metrics for each in points.data_points[:1]
+        deltas = [each[-1] for each in metrics if _is_delta(each[2], each[-1])]
+        own = ProcessMetrics(
+            batch, sender, described.identity, emitter.instance, has_deltas=bool(deltas)
         )
-        own.add_export(max(times_ns, default=0))
-        for scope_name, metric, kind, points in metrics:
-            name, unit = metric.name, metric.unit
-            if not (name.startswith(_OF_MACHINES + _OF_RUNTIMES) or _OF_OLD_RUNTIMES.match(name)):
+        # Micrometer's deltas end with its last whole step, up to a minute before its gauges.
+        timed = deltas or [each[-1] for each in metrics]
+        own.add_export(max((p.time_unix_nano for e in timed for p in e.data_points[:1]), default=0))
+        for scope_name, metric, kind, _ in metrics:
+            name = metric.name
+            if name.startswith(_OF_MACHINES + _OF_RUNTIMES) or _OF_OLD_RUNTIMES.match(name):
+                _add_points(batch, emitter, metric, kind)
+            else:
                 own.add(scope_name, metric, kind)
-                continue
-            for point in points.data_points:
-                batch.check_attributes(len(point.attributes))
-                labels = texts_of(point.attributes, batch.check_attributes)
-                time_ms = point.time_unix_nano // 10**6
-                for suffix, value, is_total in _values(kind, points, point):
-                    scaled = value / _PER_SECOND.get(unit, 1) if name + suffix in _TIMES else value
-                    add_sample(
-                        batch, emitter, name + suffix, labels, time_ms, scaled, is_total=is_total
-                    )
     if any(each.is_delta for each in batch.metrics):
         # Unlike a total, a delta would count twice if its request were sent again.
         source = repr((namespace, batch.machine_of(""))).encode()
         batch.receipt = hashlib.sha256(source + body).digest()[:16], 0
 
 
-def _values(kind: str, points: Any, point: Any) -> Iterator[tuple[str, float, bool]]:
-    """Yield each value of one data point as `(name_suffix, value, is_running_total)`."""
-    if kind in ("gauge", "sum"):
-        which = point.WhichOneof("value")
-        values = {"": getattr(point, which)} if which else {}
-    else:
-        values = {".count": point.count, ".sum": point.sum}
-    is_delta = getattr(points, "aggregation_temporality", 0) == AGGREGATION_TEMPORALITY_DELTA
-    seconds = (point.time_unix_nano - point.start_time_unix_nano) / 1e9
-    for suffix, value in values.items():
-        if not is_delta:
-            yield suffix, float(value), getattr(points, "is_monotonic", kind != "gauge")
-        elif seconds > 0:
-            yield suffix, value / seconds, False
+def _is_delta(kind: str, points: Any) -> bool:
+    has_temporality = kind not in ("gauge", "summary")
+    return has_temporality and points.aggregation_temporality == AGGREGATION_TEMPORALITY_DELTA
+
+
+def _add_points(batch: TelemetryBatch, emitter: Emitter, metric: Any, kind: str) -> None:
+    """Add a metric's points as samples. A histogram gives two series, its count and its sum."""
+    points = getattr(metric, kind)
+    is_delta = _is_delta(kind, points)
+    is_total = not is_delta and (points.is_monotonic if kind == "sum" else kind != "gauge")
+    for field in ("",) if kind in ("gauge", "sum") else ("count", "sum"):
+        name = f"{metric.name}.{field}" if field else metric.name
+        source = _source(emitter, name)
+        divisor = _PER_SECOND.get(metric.unit, 1) if name in _TIMES else 1
+        for point in points.data_points[:]:
+            labels = point_attributes(point.attributes, batch.check_attributes).labels
+            which, time_ns = field or point.WhichOneof("value"), point.time_unix_nano
+            seconds = (time_ns - point.start_time_unix_nano) / 1e9 if is_delta else 1
+            if which and seconds > 0:
+                value = getattr(point, which) / seconds / divisor
+                _add(batch, emitter, source, labels, time_ns // 10**6, value, is_total)

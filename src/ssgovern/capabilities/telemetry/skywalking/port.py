@@ -12,7 +12,6 @@ from functools import partial
 
 import grpc
 
-from ssgovern.capabilities.telemetry.collector.grpc_port import GrpcListener, sender_of
 from ssgovern.capabilities.telemetry.collector.intake import Intake
 from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
 from ssgovern.capabilities.telemetry.ingest.batch import LossName
@@ -20,6 +19,7 @@ from ssgovern.capabilities.telemetry.ingest.deliveries import Signal
 from ssgovern.capabilities.telemetry.skywalking import limits
 from ssgovern.capabilities.telemetry.skywalking.agents import AgentName
 from ssgovern.capabilities.telemetry.skywalking.backlog import AgentBacklog
+from ssgovern.capabilities.telemetry.skywalking.listener import GrpcListener, sender_of
 from ssgovern.capabilities.telemetry.skywalking.registrations import RegistryCopy
 from ssgovern.errors import (
     InvalidArgumentError,

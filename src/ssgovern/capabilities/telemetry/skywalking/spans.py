@@ -78,6 +78,8 @@ def spans_of(segment: SwSegment) -> Iterator[Span]:
         )
         texts = texts_in(given.tags, _TAGS)
         texts |= _call_attributes(given, texts)
+        if _is_job(given, texts):
+            span.kind, texts["http.route"] = Span.SPAN_KIND_CONSUMER, short(given.operation)
         if given.parent_id >= 0:
             span.parent_span_id = span_id(own_id, given.parent_id)
         elif given_id != trace_id.hex():
@@ -95,6 +97,13 @@ def spans_of(segment: SwSegment) -> Iterator[Span]:
             texts["error.type"] = exception.get("exception.type", "")
         span.attributes.extend(attributes_of(texts))
         yield span
+
+
+def _is_job(given: SwSegment.Span, tags: Mapping[str, str]) -> bool:
+    """Whether a span is the run of a scheduled job, which agents mark as a logical endpoint."""
+    is_root = given.parent_id < 0 and not given.references
+    is_local = given.type not in _KINDS and not given.is_uncounted
+    return is_root and is_local and '"logic-span":true' in tags.get("x-le", "").replace(" ", "")
 
 
 def _add_events(span: Span, given: SwSegment.Span) -> Mapping[str, str]:

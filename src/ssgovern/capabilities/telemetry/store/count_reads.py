@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.answers import SignCount, TelemetryLoss
-from ssgovern.capabilities.telemetry.ingest.batch import FAILED_CLASSES
+from ssgovern.capabilities.telemetry.ingest.batch import CELL_MIN, FAILED_CLASSES, OTHER
 from ssgovern.capabilities.telemetry.store.counts import FIRST_CALL, NAME_USED_S, marks_of
 from ssgovern.capabilities.telemetry.store.database import (
     Conditions,
@@ -14,8 +14,9 @@ from ssgovern.capabilities.telemetry.store.database import (
     Database,
     QueryScope,
     fetch,
+    re2_literal,
 )
-from ssgovern.capabilities.telemetry.store.levels import RAW, RESOLUTIONS, ReadPlan, plan_of
+from ssgovern.capabilities.telemetry.store.levels import HOUR_S, RAW, RESOLUTIONS, ReadPlan, plan_of
 
 _GROUPS = {
     "": "''",
@@ -32,6 +33,8 @@ _IS_PROXIED = "view in (1, 5) and method = ''"
 """Envoy's statistics have no method, while the SDK's calls to a service always have one."""
 PROXIES = "(proxies)"
 """The caller in a tally by instance, if proxies are among those who counted it."""
+SUMMED = "(summed)"
+"""The callee in a tally that adds up the callees of `QueryFocus.views`."""
 
 
 class CallTally(NamedTuple):
@@ -94,7 +97,9 @@ class RowSource(NamedTuple):
     names: Conditions
 
 
-def row_source(reader: Connection, table: str, scope: QueryScope, points: int) -> RowSource:
+def row_source(
+    reader: Connection, table: str, scope: QueryScope, points: int, *, is_counting: bool = False
+) -> RowSource:
     """Choose the resolution at which to read a table, and return the SQL for its rows."""
     marks = marks_of(reader)
     kept = {
@@ -102,11 +107,24 @@ def row_source(reader: Connection, table: str, scope: QueryScope, points: int) -
         for each in RESOLUTIONS
     }
     plan = plan_of(scope.since_ms, scope.until_ms, points, kept)
-    level, during = plan.resolution.name, f"time_s >= {plan.since_s} and time_s < {plan.until_s}"
-    rows = f"select * from {table}_{level} where {during}"
-    if plan.resolution is not RAW:
-        mark = marks.get(f"rolled {level}", 0)
-        rows += f" union all select * from {table}_10s where serial > {mark} and {during}"
+
+    def rows_of(level: str, since_s: int, until_s: int) -> str:
+        during = f"time_s >= {since_s} and time_s < {until_s}"
+        rows = f"select * from {table}_{level} where {during}"
+        if level != RAW.name:
+            mark = marks.get(f"rolled {level}", 0)
+            rows += f" union all select * from {table}_10s where serial > {mark} and {during}"
+        return rows
+
+    level, since_s, until_s = plan.resolution.name, plan.since_s, plan.until_s
+    parts = [(level, since_s, until_s)]
+    first_s, last_s = -(-since_s // HOUR_S) * HOUR_S, until_s // HOUR_S * HOUR_S
+    if is_counting and since_s >= marks.get("kept sums", 0):
+        parts = [("sums" if level == RAW.name else "minutes", since_s, until_s)]
+    elif table == "calls" and level == "5m" and not points and kept["1h"] <= first_s < last_s:
+        # The whole hours of a total are the same in the hourly rows, which are far fewer.
+        parts = [(level, since_s, first_s), ("1h", first_s, last_s), (level, last_s, until_s)]
+    rows = " union all ".join(rows_of(*each) for each in parts)
     names = Conditions()
     names.add("since_s between ? and ?", plan.since_s - NAME_USED_S, plan.until_s + NAME_USED_S)
     return RowSource(plan, rows, names)
@@ -118,24 +136,40 @@ def read_calls(
     """Return the histograms that answer a query."""
     points = query.points if isinstance(query, queries.CallSeriesQuery) else 0
     table = "attempt" if isinstance(query, queries.EdgeQuery) and query.is_by_instance else "call"
+    focus = query.focus
     with database.reading() as reader:
-        plan, rows, names = row_source(reader, f"{table}s", scope, points)
-        columns = _select_names(query, scope, names)
-        time_s = f"time_s // {plan.step_s} * {plan.step_s}" if points else "0"
-        # Group by the numeric ids first and join the names afterwards, so that the large
-        # aggregation handles no text.
+        plan, rows, names = row_source(
+            reader, f"{table}s", scope, points, is_counting=focus.is_counting
+        )
+        named = f"select id, {_select_names(query, scope, names)} from {table}_names where {names}"
+        if focus.views:
+            named = f"""
+                select n.* replace (if(good is null, n.callee, '{SUMMED}') as callee)
+                from ({named}) n left join (
+                    select unnest(?) as callee, unnest(?) as good, unnest(?) as bad) v
+                    on n.callee = v.callee
+                where good is null or source = if(failed, bad, good)"""
+            names.values += [list(focus.views), *map(list, zip(*focus.views.values(), strict=True))]
+        cell = CELL_MIN if focus.is_counting or focus.chooses_views else "cell"
+        step = "min(time_s)" if focus.is_counting else "0"
+        if points and not focus.chooses_views:
+            step = f"time_s // {plan.step_s} * {plan.step_s}"
+        # Number the groups first and join their names last, so that the large aggregation handles
+        # no text, and has no more rows than the result has cells.
         sql = f"""
-            with named as materialized (select id, {columns} from {table}_names where {names}),
-            summed as (
-                select id, {time_s} as step, cell, sum(n)::bigint as n from ({rows})
-                where id in (select id from named) group by all),
+            with kinds as materialized (
+                select min(id) as kind, list(id) as ids, caller, callee, label, version, source,
+                    failed
+                from ({named}) group by all),
             cells as (
-                select caller, callee, label, version, source, step, cell, sum(n)::bigint as n,
-                    sum(if(failed, n, 0))::bigint as errors, failed
-                from summed join named using (id) group by all)
-            select caller, callee, label, version, source, step, sum(errors)::bigint, list(cell),
-                list(n)
-            from cells group by caller, callee, label, version, source, step, failed"""
+                select kind, {step} as step, {cell} as bucket, sum(n)::bigint as n
+                from ({rows}) join (select kind, unnest(ids) as id from kinds) using (id)
+                group by all),
+            lists as (
+                select kind, step, sum(n)::bigint as calls, list(bucket) as buckets, list(n) as ns
+                from cells group by all)
+            select caller, callee, label, version, source, step, if(failed, calls, 0), buckets, ns
+            from lists join kinds using (kind)"""
         return plan, [CallTally(*row) for row in fetch(reader, sql, names.values)]
 
 
@@ -163,6 +197,19 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
             version = "version"
     elif isinstance(query, queries.TopologyQuery) and query.layers:
         group, version = "lane", "version"
+    focus = query.focus
+    if not focus.has_callers:
+        caller = "if((namespace, caller) in (select namespace, callee from call_names), '', caller)"
+    if focus.is_counting:
+        caller, ends = "''", ("callee",)
+        if version == "version":
+            # Otherwise the callers' spans, which name no version, could be the chosen view.
+            names.add("version != ''")
+        group = "''" if group == "lane" else group
+    names.among(focus.services, *(ends if isinstance(query, queries.TopologyQuery) else ["callee"]))
+    if focus.route_parts:
+        parts = "|".join(map(re2_literal, [*focus.route_parts, OTHER]))
+        names.add("regexp_matches(method || ' ' || route, ?)", parts)
     names.within(scope, *ends)
     if not query.counts_retried:
         names.add("view != 5")
@@ -228,37 +275,62 @@ def read_samples(
     """Return the series that answer a query, or only their latest points.
 
     If the query is about machines, the result also says which services run on each machine. Each
-    such service appears as a series without a name.
+    such process appears as a series without a name. So does every sender of a ranked list, which
+    may lack the samples by which it is ranked.
     """
     points = query.points if isinstance(query, queries.SampleSeriesQuery) else 0
     with database.reading() as reader:
         plan, rows, names = row_source(reader, "samples", scope, points)
         names.within(scope, "service", shared="service = ''")
         names.equal(machine=query.machine)
-        name = _SAMPLE_NAME
-        if isinstance(query, queries.MachinesQuery):
-            names.add("service != '' or starts_with(name, ?)", query.name)
-            name = (
-                "machine, service, instance, if(service = '', name, '') as name,"
-                " if(service = '', labels, '') as labels"
-            )
-        else:
+        focus = query.focus
+        names.among(focus.machines, "machine")
+        is_of_machines = isinstance(query, queries.MachinesQuery)
+        if not is_of_machines:
             names.equal(service=query.service, instance=query.instance)
-            names.add("starts_with(name, ?)", query.name)
-            if isinstance(query, queries.RuntimesQuery):
-                names.add("service != ''")
-        joined = f"({rows}) join (select id, {name} from sample_names where {names}) using (id)"
+            names.among(focus.services, "service")
+        senders = []
+        if focus.ranked_by or (is_of_machines and focus.has_placement):
+            sql = f"""
+                select distinct machine, service, instance from sample_names
+                where {names} and id in (select distinct id from ({rows}))"""
+            senders = [
+                SampleTally(machine, service, instance, "", "", [])
+                for machine, service, instance in fetch(reader, sql, names.values)
+                if service or is_of_machines
+            ]
+        if not points:
+            names.add("service = ''" if is_of_machines else "service != ''")
+        names.add("starts_with(name, ?)", query.name)
+        names.among(focus.names, "name")
+        if focus.label:
+            names.add("contains(labels || ',', ?)", f"{focus.label},")
+        named = f"with named as materialized (select * from sample_names where {names})"
+        is_cut = not (focus.is_whole or focus.ranked_by)
         if points:
             sql = f"""
-                select {_SAMPLE_NAME}, list(row(step, n, total, most)) from (
+                {named} select {_SAMPLE_NAME}, list(row(step, n, total, most)) from (
                     select {_SAMPLE_NAME}, time_s // {plan.step_s} * {plan.step_s} as step,
                         sum(n)::bigint as n, sum(total) as total, max(most) as most
-                    from {joined} group by all)
-                group by all order by {_SAMPLE_NAME} limit {query.top + 1}"""
-        else:
-            latest = "[arg_max(row(time_s, n, total, most), time_s)]"
-            sql = f"select {_SAMPLE_NAME}, {latest} from {joined} group by all"
-        return plan, [SampleTally(*row) for row in fetch(reader, sql, names.values)]
+                    from ({rows}) join named using (id) group by all)
+                group by all"""
+            sql += f" order by {_SAMPLE_NAME} limit {query.top + 1}" if is_cut else ""
+            return plan, [SampleTally(*row) for row in fetch(reader, sql, names.values)]
+        sql = f"""
+            {named} select {_SAMPLE_NAME}, max(at_s), arg_max(value, at_s) from (
+                select id, max(time_s) as at_s, arg_max(total / n, time_s) as value from ({rows})
+                where id in (select id from named) group by id)
+            join named using (id) group by {_SAMPLE_NAME}"""
+        if is_cut and isinstance(query, queries.RuntimesQuery):
+            sql += " qualify dense_rank() over (order by service, instance, machine)"
+            sql += f" <= {query.top + 1}"
+        tallies = [
+            SampleTally(machine, service, instance, name, labels, [(time_s, 1, value, value)])
+            for machine, service, instance, name, labels, time_s, value in fetch(
+                reader, sql, names.values
+            )
+        ]
+        return plan, tallies + senders
 
 
 def read_losses(database: Database, scope: QueryScope) -> list[TelemetryLoss]:

@@ -4,6 +4,10 @@ New rows go into the tables `*_10s`, with the serial number of their commit. The
 into the coarser levels. Each level records the last serial number that it includes (its *mark*), so
 a row that arrives late is neither missed nor counted twice.
 
+The table `calls_sums` is filled in the same way. It keeps the steps of 10 s, but only the number of
+calls for each callee, version, view and outcome, under the id of any one of their names.
+`calls_minutes` has the same by the minute.
+
 A *receipt* records that a request has been stored, so that a repeat of it can be recognized.
 Invariant: a request's receipt is written in the same transaction as its counts.
 """
@@ -11,7 +15,7 @@ Invariant: a request's receipt is written in the same transaction as its counts.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from pathlib import Path
@@ -20,10 +24,12 @@ from typing import NamedTuple
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressPlace, RecentTable
 from ssgovern.capabilities.telemetry.ingest.batch import (
+    FAILED_CLASSES,
     INTERVAL_S,
     CallHistogram,
     CallName,
     CallView,
+    Emitter,
     LossName,
     SampleName,
     SignKey,
@@ -65,6 +71,10 @@ create table if not exists sample_names (
 create table if not exists rule_names (
     id bigint, since_s bigint, namespace varchar, service varchar, counted_by varchar,
     "at" varchar, source varchar, rule varchar, resource varchar, resource_type varchar);
+create table if not exists calls_sums (
+    serial bigint, time_s bigint, id bigint, cell integer, n bigint);
+create table if not exists calls_minutes (
+    serial bigint, time_s bigint, id bigint, cell integer, n bigint);
 create table if not exists signs (
     time_s bigint, namespace varchar, service varchar, instance varchar, version varchar,
     sign varchar, view integer, n bigint);
@@ -96,12 +106,14 @@ _ROLL_DELAY_S = 30
 
 Most reports arrive within this delay, so most sums need to be computed only once.
 """
+_SUMS = {"sums": INTERVAL_S, "minutes": 60}
+_SUM_EVERY_S, _SUMS_KEPT_S = 60, 3 * DAY_S
 _DIGEST_KEPT_S = 600
 _SIGNS_KEPT_S = HOUR_S
 """Longer than the baseline of a rollout and than any window of an alarm."""
 _REPORTER_KEPT_S = 7 * DAY_S
 _WAL_BYTES = 16 << 20
-_FIRST_NUMBER = 1 << 32
+FIRST_NUMBER = 1 << 32
 """The value at which serial numbers and ids start.
 
 They start this high because DuckDB appends a `bigint` four times as fast if the value does not fit
@@ -132,12 +144,17 @@ def marks_of(connection: Connection) -> dict[str, int]:
     return dict(connection.execute("select name, value from marks").fetchall())
 
 
-def _lines_of(batch: TelemetryBatch) -> Counter[SignKey]:
-    """Count the log lines of each instance. They show that its errors would arrive too."""
-    signs = Counter[SignKey]()
-    lines = Counter((row[0] // (INTERVAL_S * 1_000_000), row[5]) for row in batch.logs)
+def _signs_of(batches: Sequence[TelemetryBatch]) -> dict[SignKey, int]:
+    """Add up the signs, and count the log lines, which show that errors would arrive too."""
+    signs: dict[SignKey, int] = defaultdict(int)
+    emitters: dict[int, Emitter] = {}
+    for batch in batches:
+        emitters |= batch.emitters
+        for key, count in batch.signs.items():
+            signs[key] += count
+    lines = Counter((row[0] // (INTERVAL_S * 10**6), row[5]) for e in batches for row in e.logs)
     for (interval, emitter_id), count in lines.items():
-        sender = batch.emitters[emitter_id]
+        sender = emitters[emitter_id]
         instance = sender.namespace, sender.service, sender.served_as, sender.version
         signs[interval * INTERVAL_S, *instance, "logs", 0] += count
     return signs
@@ -149,16 +166,19 @@ class CountStore:
     Methods raise StorageFailedError if the database fails. The store recovers at the next call.
     """
 
-    def __init__(self, directory: Path, memory_bytes: int) -> None:
+    def __init__(
+        self, directory: Path, memory_bytes: int, series_max: int = limits.TELEMETRY_SERIES_DEFAULT
+    ) -> None:
+        self._series_max = series_max
         self.directory, self._path = directory, directory / FILE
         self.database = Database(str(self._path), memory_bytes, self._load, _WAL_BYTES)
         self._serial = 0
         self._marks: dict[str, int] = {}
-        self._names = NameNumbers(0, 0)
+        self._names = NameNumbers(0, 0, series_max)
         self._places = InstancePlaces()
         self._reporters: RecentTable[bytes, int]
         self._digests: RecentTable[bytes, int]
-        self._totals: RecentTable[SampleName, _Total] = RecentTable(2 * limits.TELEMETRY_NAMES_MAX)
+        self._totals: RecentTable[SampleName, _Total] = RecentTable(series_max)
         self._rolled_s: dict[str, int] = {}
         self._pruned_s = 0
 
@@ -182,8 +202,15 @@ class CountStore:
         self._marks = marks_of(connection)
         rolled = (self._marks.get(f"rolled {each.name}", 0) for each in ROLLED)
         written = highest("serial", *(f"{table}_10s" for table in _ROLL))
-        self._serial = max(written, *rolled, _FIRST_NUMBER)
-        self._names = NameNumbers(max(highest("id", *_NAMES), _FIRST_NUMBER), 0)
+        self._serial = max(written, *rolled, FIRST_NUMBER)
+        if "rolled sums" not in self._marks:
+            # The calls that an earlier release has stored are read from the other tables.
+            last_s = highest("time_s", *(f"calls_{each.name}" for each in RESOLUTIONS))
+            self._set_mark(connection, "kept sums", last_s and last_s + INTERVAL_S)
+            self._set_mark(connection, "rolled minutes", self._serial)
+            self._set_mark(connection, "rolled sums", self._serial)
+        self._serial = max(self._serial, self._marks["rolled sums"])
+        self._names = NameNumbers(max(highest("id", *_NAMES), FIRST_NUMBER), 0, self._series_max)
         self._reporters = RecentTable(2 * limits.TELEMETRY_RECEIPTS_MAX)
         self._digests = RecentTable(limits.TELEMETRY_RECEIPTS_MAX)
         for sender, sequence in connection.execute(
@@ -197,11 +224,11 @@ class CountStore:
     def has_stored(self, receipt: tuple[bytes, int]) -> bool:
         """Whether a request has already been stored.
 
-        `receipt` identifies the request by its sender and its sequence number.
+        `receipt` identifies the request by its sender and its sequence number. Call `open` first,
+        which reads the receipts again after a failure.
         """
         sender, sequence = receipt
-        with self.database.writing():
-            last = self._receipts_like(sequence).get(sender)
+        last = self._receipts_like(sequence).get(sender)
         return last is not None and sequence <= last
 
     # --- writing ---------------------------------------------------------------------------
@@ -223,26 +250,22 @@ class CountStore:
         totals: dict[SampleName, _Total] = {}
         with self.database.writing() as connection:
             if abs(now_s - self._names.since_s) >= DAY_S:
-                self._names = NameNumbers(self._names.last, now_s)
+                self._names = NameNumbers(self._names.last, now_s, self._series_max)
             self._serial += 1
             calls = self._columns(self._numbered_calls(batches))
             attempts = self._columns(self._numbered_attempts(batches, now_s))
-            samples = [row for batch in batches for row in self._sample_rows(batch, totals)]
-            rules = [row for batch in batches for row in self._rule_rows(batch)]
-            lost, signs = Counter(losses), Counter[SignKey]()
-            for batch in batches:
-                signs.update(batch.signs)
-                signs.update(_lines_of(batch))
+            samples = [row for e in batches if e.samples for row in self._sample_rows(e, totals)]
+            rules = [row for each in batches if each.rules for row in self._rule_rows(each)]
+            lost, signs = Counter(losses), _signs_of(batches)
+            for batch in (each for each in batches if each.losses):
                 lost.update(batch.losses)
             receipts = [batch.receipt for batch in batches if batch.receipt]
             connection.begin()
-            append(connection, "call_names", self._names.new_calls)
-            append(connection, "attempt_names", self._names.new_attempts)
-            append(connection, "sample_names", self._names.new_samples)
+            for table, names in self._names.tables.items():
+                append(connection, table, names.new)
             append_columns(connection, "calls_10s", (int,) * len(calls), calls)
             append_columns(connection, "attempts_10s", (int,) * len(attempts), attempts)
             append(connection, "samples_10s", samples)
-            append(connection, "rule_names", self._names.new_rules)
             append(connection, "rules_10s", rules)
             append(connection, "signs", [(*key, count) for key, count in signs.items()])
             append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
@@ -252,10 +275,8 @@ class CountStore:
             if first_s < self._marks.get(FIRST_CALL, math.inf):
                 self._set_mark(connection, FIRST_CALL, int(first_s))
             connection.commit()
-        self._names.new_calls.clear()
-        self._names.new_attempts.clear()
-        self._names.new_samples.clear()
-        self._names.new_rules.clear()
+        for names in self._names.tables.values():
+            names.new.clear()
         for name, total in totals.items():
             self._totals.put(name, total)
         for sender, sequence in sorted(receipts):
@@ -359,7 +380,12 @@ class CountStore:
         Rows are deleted when they are older than `kept_s`, or to stay within `bytes_max`.
         """
         self._places.expire(now_s)
+        for names in self._names.tables.values():
+            names.expire(now_s)
         with self.database.writing() as connection:
+            if self._rolled_s.get("sums") != now_s // _SUM_EVERY_S:
+                self._sum(connection)
+                self._rolled_s["sums"] = now_s // _SUM_EVERY_S
             for level in ROLLED:
                 due_s = (now_s - _ROLL_DELAY_S) // level.step_s
                 if self._rolled_s.get(level.name) != due_s:
@@ -385,6 +411,21 @@ class CountStore:
         self._set_mark(connection, f"rolled {level}", self._serial)
         connection.commit()
 
+    def _sum(self, connection: Connection) -> None:
+        if (mark := self._marks["rolled sums"]) == self._serial:
+            return
+        connection.begin()
+        for table, step_s in _SUMS.items():
+            connection.execute(
+                f"insert into calls_{table} select 0, time_s // {step_s} * {step_s} as step,"
+                " min(id), 0, sum(n) from calls_10s join call_names using (id)"
+                " where serial > ? group by step,"
+                f" namespace, callee, version, view, status_class in {FAILED_CLASSES} order by all",
+                [mark],
+            )
+            self._set_mark(connection, f"rolled {table}", self._serial)
+        connection.commit()
+
     def _set_mark(self, connection: Connection, name: str, value: int) -> None:
         connection.execute("insert or replace into marks values (?, ?)", [name, value])
         self._marks[name] = value
@@ -397,6 +438,10 @@ class CountStore:
             before_s = (now_s - attempts_s) // HOUR_S * HOUR_S
             connection.execute(f"delete from attempts_{name} where time_s < ?", [before_s])
             self._set_mark(connection, f"kept attempts {name}", before_s)
+        before_s = max(now_s - _SUMS_KEPT_S, self._marks["kept 1h"], self._marks["kept sums"])
+        connection.execute("delete from calls_minutes where time_s < ?", [before_s])
+        connection.execute("delete from calls_sums where time_s < ?", [self._marks["kept 10s"]])
+        self._set_mark(connection, "kept sums", before_s)
         unused_s = now_s - max(ATTEMPTS_KEPT_S.values()) - NAME_USED_S
         connection.execute("delete from attempt_names where since_s < ?", [unused_s])
         connection.execute("delete from signs where time_s < ?", [now_s - _SIGNS_KEPT_S])
@@ -415,6 +460,7 @@ class CountStore:
     def _delete_before(self, connection: Connection, level: str, time_s: int) -> None:
         time_s = time_s // HOUR_S * HOUR_S
         if level == RAW.name:
+            self._sum(connection)
             for each in ROLLED:
                 self._roll(connection, each.name, each.step_s)
         connection.begin()

@@ -218,6 +218,12 @@ class Conditions:
             if value:
                 self.add(f"{column} = ?", value)
 
+    def among(self, values: Sequence[str], *columns: str) -> None:
+        """Require that one of the columns has one of the values, unless there are no values."""
+        if values:
+            clauses = (f"{each} in (select unnest(?::varchar[]))" for each in columns)
+            self.add(" or ".join(clauses), *[list(values)] * len(columns))
+
     def within(self, scope: QueryScope, *services: str, shared: str = "false") -> None:
         """Restrict the query to the rows that `scope` may see.
 

@@ -8,6 +8,7 @@ Invariant: a series keeps its place for as long as it is sent. New series never 
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from dataclasses import dataclass
 
@@ -22,6 +23,7 @@ from ssgovern.capabilities.telemetry.ingest.metric_points import (
     packed,
 )
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC, loss_of
+from ssgovern.capabilities.telemetry.rooms import NAMESPACE_FACTOR
 
 _OPEN_SHARE, _SMALL_METRICS_SHARE = 0.75, 0.9
 """Beyond the first share of a limit, only small metrics and small services get new series. Beyond
@@ -29,6 +31,8 @@ the second share of the collector's limit, only small services do.
 """
 _SAME_EXPORT_MS = 500
 """An export may be repeated, or split into several requests with slightly different times."""
+_ENDED_DELAY_S = -3
+"""The delay that is stored with the end of a gauge. It makes that point overdue at once."""
 _SMALL_METRIC, _SMALL_SERVICE = 100, 1_000
 
 
@@ -47,8 +51,7 @@ class _Place:
 class MetricPlaces:
     """The series that are being sent to one collector.
 
-    `last_id` is the highest id in use. The caller stores the lists `new_series` and `new_points`,
-    and then clears them.
+    `last_id` is the highest id in use. The caller stores the lists `new_…`, and then clears them.
     """
 
     def __init__(self, series_max: int, last_id: int) -> None:
@@ -56,15 +59,17 @@ class MetricPlaces:
         self._places: dict[int, _Place] = {}
         self._by_metric = Counter[tuple[str, str, str]]()
         self._by_service = Counter[tuple[str, str]]()
+        self._by_namespace = Counter[str]()
         self._metrics: dict[tuple[str, str, str], tuple[str, str, str]] = {}
         """Lets the places of a metric share one copy of its name."""
         self.new_series: list[tuple[object, ...]] = []
+        self.new_meanings: list[tuple[int, int]] = []
         self.new_points: list[tuple[int, int, int, float, float, bytes]] = []
         """Each is (id, time_ms, delay_s, value, sum, buckets)."""
 
-    def add(self, point: SentPoint, now_ms: int, losses: Counter[LossName]) -> bool:
+    def add(self, point: SentPoint, now_ms: int, losses: dict[LossName, int]) -> bool:
         """Add the rows of a point, or count it in `losses`. Return whether it is kept."""
-        key = hash((point.stream, point.series.instance))
+        key = hash((point.identity, point.series.instance))
         if (place := self._places.get(key)) is None:
             metric = point.series[:3]
             if why := self._refusal(metric):
@@ -76,6 +81,7 @@ class MetricPlaces:
             place = self._places[key] = _Place(0, self._metrics.setdefault(metric, metric))
             self._by_metric[metric] += 1
             self._by_service[metric[:2]] += 1
+            self._by_namespace[metric[0]] += 1
         if not place.id or len(place.buckets) > limits.METRICS_BUCKETS_MAX * BUCKET_BYTES:
             self._begin(place, point, now_ms)
         place.seen_ms = now_ms
@@ -87,6 +93,8 @@ class MetricPlaces:
             )
         if point.is_delta:
             self._add_delta(place, point)
+        elif math.isnan(point.value):
+            self.new_points.append((place.id, point.time_ms, _ENDED_DELAY_S, 0.0, 0.0, b""))
         else:
             place.time_ms = point.time_ms
             self.new_points.append((place.id, point.time_ms, place.delay_s, *point[-3:]))
@@ -100,16 +108,22 @@ class MetricPlaces:
         if of_service >= share * limits.METRICS_SERVICE_SERIES_MAX:
             return "service-limit"
         share = 1.0 if of_service < _SMALL_SERVICE else min(share, _SMALL_METRICS_SHARE)
-        return "collector-limit" if len(self._places) >= share * self._series_max else ""
+        used, most = len(self._places), self._series_max
+        has_its_share = self._by_namespace[metric[0]] >= NAMESPACE_FACTOR * (most - used)
+        return "collector-limit" if used >= share * most or has_its_share else ""
 
     def _begin(self, place: _Place, point: SentPoint, now_ms: int) -> None:
         place.id = self._last_id = self._last_id + 1
         place.time_ms, place.value, place.sum, place.buckets = 0, 0.0, 0.0, b""
-        stream, start_ms = point.stream, point.start_ms
+        # This must stay the hash that older collectors compute, or a series would be counted twice.
+        parts = (list(each) if isinstance(each, tuple) else each for each in point.identity[1:])
+        stream, start_ms = hashed(repr((point.spelled, *parts)).encode()), point.start_ms
         if point.is_delta:
             stream = hashed(repr((stream, place.id, point.time_ms, now_ms)).encode())
             start_ms = max(start_ms or point.time_ms - 1, point.time_ms - limits.METRICS_GAP_MS)
             place.time_ms = start_ms
+        else:
+            self.new_meanings.append((place.id, hashed(repr(point.identity).encode())))
         self.new_series.append((place.id, now_ms, stream, start_ms, *point.series))
 
     def _add_delta(self, place: _Place, point: SentPoint) -> None:
@@ -133,7 +147,11 @@ class MetricPlaces:
     def expire(self, now_ms: int) -> None:
         """Free the places of the series that are no longer sent."""
         since_ms = now_ms - limits.METRICS_GAP_MS
-        self._places = {key: each for key, each in self._places.items() if each.seen_ms > since_ms}
-        self._by_metric = Counter(each.metric for each in self._places.values())
-        self._by_service = Counter(each.metric[:2] for each in self._places.values())
+        for key in [key for key, each in self._places.items() if each.seen_ms <= since_ms]:
+            metric = self._places.pop(key).metric
+            self._by_metric[metric] -= 1
+            self._by_service[metric[:2]] -= 1
+            self._by_namespace[metric[0]] -= 1
+        self._by_metric, self._by_service = +self._by_metric, +self._by_service
+        self._by_namespace = +self._by_namespace
         self._metrics = {each: each for each in self._by_metric}

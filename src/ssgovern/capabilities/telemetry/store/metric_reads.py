@@ -28,7 +28,7 @@ _POINTS_MAX = 100_000
 """A query for many series gets longer steps, so that it reads about this many points."""
 _HISTOGRAM_POINTS = 5
 """A point with buckets costs as much as this many others."""
-_LOSSES_MAX = 1_000
+_LOSSES_MAX = 20_000
 
 StoredPoint = tuple[int, int, float, float, str]
 """The time in milliseconds, the delay in seconds, the value, the sum, and the buckets in Base64."""
@@ -53,10 +53,13 @@ class MetricTally(NamedTuple):
 
 def read_metrics(
     store: MetricStore, scope: QueryScope, query: AppMetricsQuery
-) -> tuple[ReadPlan, list[MetricTally]]:
-    """Return the series that answer a query, and those that record the processes' exports."""
+) -> tuple[ReadPlan, list[MetricTally], dict[int, int]]:
+    """Return the series that answer a query, and those that record the processes' exports.
+
+    The last value has the meaning of each stream; see `metrics`.
+    """
     if not store.is_used:
-        return plan_of(scope.since_ms, scope.until_ms, query.points, {}), []
+        return plan_of(scope.since_ms, scope.until_ms, query.points, {}), [], {}
     with store.database.reading() as reader:
         marks = marks_of(reader)
         kept = {each.name: marks.get(f"kept {each.name}", 0) for each in RESOLUTIONS}
@@ -89,10 +92,11 @@ def read_metrics(
                 select id, list(row(at_ms, last_delay_s, last_value, last_total, {buckets})) as each
                 from steps group by id)
             select stream, if(start_ms >= {first_ms}, start_ms, 0), service, name, kind, unit,
-                description, version, instance, attributes, lists.each
-            from lists join named using (id) order by id"""
-        tallies = [MetricTally(*row) for row in fetch(reader, sql, names.values)]
-        return plan._replace(step_s=step_s), tallies
+                description, version, instance, attributes, lists.each, meaning
+            from lists join named using (id) left join meanings using (id) order by id"""
+        found = fetch(reader, sql, names.values)
+    meanings = {row[0]: row[-1] for row in found if row[-1] is not None}
+    return plan._replace(step_s=step_s), [MetricTally(*row[:-1]) for row in found], meanings
 
 
 def _conditions(scope: QueryScope, query: AppMetricsQuery) -> Conditions:

@@ -2,6 +2,9 @@
 
 New rows go into `points_10s`. The coarser levels keep the last row of each series in each step.
 Rows hold totals or levels, so a row that is stored twice changes no answer.
+
+A series' `stream` depends on how its resource was encoded, and its `meaning` does not. Rows from
+before meanings were stored, and those of older collectors, find their meaning through the stream.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import TelemetryBatch
 from ssgovern.capabilities.telemetry.ingest.metric_points import EXPORTS
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-from ssgovern.capabilities.telemetry.store.counts import marks_of
+from ssgovern.capabilities.telemetry.store.counts import FIRST_NUMBER, marks_of
 from ssgovern.capabilities.telemetry.store.database import Connection, Database, append
 from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S, RESOLUTIONS, ROLLED
 from ssgovern.capabilities.telemetry.store.metric_places import MetricPlaces
@@ -24,6 +27,7 @@ create table if not exists series (
     id bigint, since_ms bigint, stream bigint, start_ms bigint, namespace varchar, service varchar,
     name varchar, kind varchar, unit varchar, description varchar, version varchar,
     instance varchar, attributes varchar);
+create table if not exists meanings (id bigint, meaning bigint);
 create table if not exists marks (name varchar primary key, value bigint);
 """
 _LEVEL_SCHEMA = """
@@ -65,8 +69,10 @@ class MetricStore:
             "select (select max(id) from series), (select max(serial) from points_10s)"
         ).fetchall()
         marks = marks_of(connection)
-        self._serial = max(serial or 0, *(marks.get(f"rolled {each.name}", 0) for each in ROLLED))
-        self._places = MetricPlaces(self._settings.metrics_series, last_id or 0)
+        self._serial = max(
+            serial or 0, FIRST_NUMBER, *(marks.get(f"rolled {each.name}", 0) for each in ROLLED)
+        )
+        self._places = MetricPlaces(self._settings.metrics_series, max(last_id or 0, FIRST_NUMBER))
         self.is_used = True
 
     def write(self, batches: Sequence[TelemetryBatch]) -> int:
@@ -83,9 +89,11 @@ class MetricStore:
             self._serial += 1
             connection.begin()
             append(connection, "series", places.new_series)
+            append(connection, "meanings", places.new_meanings)
             append(connection, "points_10s", [(self._serial, *row) for row in places.new_points])
             connection.commit()
             places.new_series.clear()
+            places.new_meanings.clear()
             places.new_points.clear()
         return count
 
@@ -146,6 +154,7 @@ class MetricStore:
         used = " union ".join(f"select distinct id from points_{each.name}" for each in RESOLUTIONS)
         sql = f"delete from series where since_ms < ? and id not in ({used})"
         connection.execute(sql, [(now_s - HOUR_S) * 1000])
+        connection.execute("delete from meanings where id not in (select id from series)")
 
     def _is_over_budget(self, connection: Connection) -> bool:
         sql = "select sum(used_blocks * block_size) from pragma_database_size()"

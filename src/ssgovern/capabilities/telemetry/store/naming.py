@@ -1,12 +1,13 @@
 """Assigns numbers to the names of calls and samples, and limits how many names there are. Pure.
 
-The table of numbers is emptied once a day, so that memory holds only the names in use. A name can
+A name that is no longer used frees its place, and all tables are emptied once a day. A name can
 therefore get several numbers over time. That is harmless, because queries group by name.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import (
@@ -18,6 +19,9 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     RuleName,
     SampleName,
 )
+from ssgovern.capabilities.telemetry.rooms import SharedRoom
+
+N = TypeVar("N", bound=tuple[object, ...])
 
 
 def own_service(name: CallName) -> str:
@@ -30,7 +34,7 @@ class InstancePlaces:
 
     def __init__(self) -> None:
         self._seen_s: dict[tuple[str, str], dict[str, int]] = {}
-        self._total = 0
+        self._room = SharedRoom(limits.TELEMETRY_ALL_INSTANCES_MAX)
 
     def admits(self, name: AttemptName, now_s: int) -> bool:
         """Whether the instance has a place, after giving it one if there is room."""
@@ -38,90 +42,105 @@ class InstancePlaces:
         seen_s = self._seen_s.get((namespace, service), {})
         if instance not in seen_s:
             most = limits.TELEMETRY_INSTANCES_MAX * (3 if failed else 2) // 2
-            if len(seen_s) >= most or self._total >= limits.TELEMETRY_NAMES_MAX:
+            if len(seen_s) >= most or not self._room.take(namespace, service):
                 return False
             self._seen_s[namespace, service] = seen_s
-            self._total += 1
         seen_s[instance] = now_s
         return True
 
     def expire(self, now_s: int) -> None:
         """Free the places of idle instances, such as pods that were replaced."""
         since_s = now_s - limits.TELEMETRY_INSTANCE_IDLE_S
-        self._seen_s = {
-            service: kept
-            for service, seen_s in self._seen_s.items()
-            if (kept := {each: at_s for each, at_s in seen_s.items() if at_s > since_s})
-        }
-        self._total = sum(map(len, self._seen_s.values()))
+        for service, seen_s in list(self._seen_s.items()):
+            for instance in [each for each, at_s in seen_s.items() if at_s <= since_s]:
+                del seen_s[instance]
+                self._room.release(*service)
+            if not seen_s:
+                del self._seen_s[service]
+
+
+class NameTable(Generic[N]):
+    """The numbers of one kind of name. A name ends after one to two times `idle_s` without use."""
+
+    def __init__(self, places: int, idle_s: int, owner_of: Callable[[N], tuple[str, str]]) -> None:
+        self.room, self.owner_of = SharedRoom(places), owner_of
+        self.new: list[tuple[object, ...]] = []
+        """The rows of new names. The caller must store them, and then clear the list."""
+        self.used: dict[N, int] = {}
+        self._idle: dict[N, int] = {}
+        self._idle_s, self._expired_s = idle_s, 0
+
+    def get(self, name: N) -> int:
+        """Return a name's number, or 0 if it has none."""
+        number = self.used.get(name, 0)
+        if not number and (number := self._idle.pop(name, 0)):
+            self.used[name] = number
+        return number
+
+    def expire(self, now_s: int) -> None:
+        """Free the places of the names that have ended."""
+        if abs(now_s - self._expired_s) >= self._idle_s:
+            for name in self._idle:
+                self.room.release(*self.owner_of(name))
+            self._idle, self.used, self._expired_s = self.used, {}, now_s
 
 
 class NameNumbers:
-    """Assigns a number to each name of a call or a sample; covers the time since `since_s`.
+    """Numbers the names of the time since `since_s`. Methods return 0 if there is no room."""
 
-    New assignments collect in the lists `new_…`. The caller must store their contents and then
-    clear them.
-    """
-
-    def __init__(self, last: int, since_s: int) -> None:
+    def __init__(self, last: int, since_s: int, places: int) -> None:
         self.last = last
         self.since_s = since_s
-        self.new_calls: list[tuple[object, ...]] = []
-        self.new_samples: list[tuple[object, ...]] = []
-        self.new_attempts: list[tuple[object, ...]] = []
-        self.new_rules: list[tuple[object, ...]] = []
-        self._rules: dict[RuleName, int] = {}
-        self._rules_by_service: Counter[tuple[str, str]] = Counter()
-        self._attempts: dict[AttemptName, int] = {}
-        self._calls: dict[CallKey, int] = {}
-        self._samples: dict[SampleName, int] = {}
-        self._by_service: Counter[tuple[str, str]] = Counter()
+        long_s, short_s = limits.TELEMETRY_CALLS_IDLE_S, limits.TELEMETRY_SAMPLES_IDLE_S
+        self._calls = NameTable[CallKey](
+            places, long_s, lambda e: (e[0], own_service(CallName(*e)))
+        )
+        self._attempts = NameTable[AttemptName](places, long_s, lambda each: each[:2])
+        self._rules = NameTable[RuleName](places, long_s, lambda e: (e.namespace, e.counted_by))
+        self._samples = NameTable[SampleName](
+            places, short_s, lambda each: (each.namespace, each.service or each.machine)
+        )
+        self.tables: dict[str, NameTable[Any]] = {
+            "call_names": self._calls,
+            "attempt_names": self._attempts,
+            "rule_names": self._rules,
+            "sample_names": self._samples,
+        }
+
+    def _add(self, table: NameTable[N], name: N) -> int:
+        if not table.room.take(*table.owner_of(name)):
+            return 0
+        table.used[name] = self.last = self.last + 1
+        table.new.append((self.last, self.since_s, *name))
+        return self.last
 
     def of_call(self, key: CallKey) -> int:
-        """Return the number assigned to this kind of call, or 0 if the table of names is full."""
+        """Return the number of a kind of call."""
         return self._calls.get(key) or self._add_call(CallName(*key))
 
     def _add_call(self, name: CallName) -> int:
-        owner = name.namespace, own_service(name)
-        used = self._by_service[owner] / limits.TELEMETRY_SERVICE_NAMES_MAX
-        if used >= 1:
+        used = self._calls.room.used_by(name.namespace, own_service(name))
+        if used >= limits.TELEMETRY_SERVICE_NAMES_MAX:
             name = name._replace(route=OTHER, method="")
-        if used >= 2 and name not in self._calls:
+        if used >= 2 * limits.TELEMETRY_SERVICE_NAMES_MAX and not self._calls.get(name):
             is_callers = CallView(name.view).is_callers
             name = name._replace(callee=OTHER) if is_callers else name._replace(caller=OTHER)
             name = name._replace(lane="", version="")
-        if name not in self._calls and len(self._calls) < limits.TELEMETRY_NAMES_MAX:
-            self._calls[name] = self.last = self.last + 1
-            self._by_service[owner] += 1
-            self.new_calls.append((self.last, self.since_s, *name))
-        return self._calls.get(name, 0)
+        return self._calls.get(name) or self._add(self._calls, name)
 
     def of_attempts(self, name: AttemptName, *, has_place: bool) -> int:
-        """Return the number of an instance's attempts, or 0 if the table of names is full."""
-        known, most = self._attempts, limits.TELEMETRY_NAMES_MAX
-        if not has_place or (name not in known and len(known) >= most):
+        """Return the number of an instance's attempts."""
+        if not has_place:
             name = (*name[:2], OTHER, *name[3:])
-        if name not in known and len(known) < 2 * most:
-            known[name] = self.last = self.last + 1
-            self.new_attempts.append((self.last, self.since_s, *name))
-        return known.get(name, 0)
+        return self._attempts.get(name) or self._add(self._attempts, name)
 
     def of_rule(self, name: RuleName) -> int:
-        """Return the number of a rule's counts, or 0 if there are too many names."""
-        owner = name.namespace, name.counted_by
-        if (
-            name not in self._rules
-            and len(self._rules) < limits.TELEMETRY_NAMES_MAX
-            and self._rules_by_service[owner] < limits.TELEMETRY_SERVICE_NAMES_MAX
-        ):
-            self._rules[name] = self.last = self.last + 1
-            self._rules_by_service[owner] += 1
-            self.new_rules.append((self.last, self.since_s, *name))
-        return self._rules.get(name, 0)
+        """Return the number of a rule's counts."""
+        used = self._rules.room.used_by(name.namespace, name.counted_by)
+        if (number := self._rules.get(name)) or used >= limits.TELEMETRY_SERVICE_NAMES_MAX:
+            return number
+        return self._add(self._rules, name)
 
     def of_sample(self, name: SampleName) -> int:
-        """Return the number assigned to this series, or 0 if the table of names is full."""
-        if name not in self._samples and len(self._samples) < limits.TELEMETRY_NAMES_MAX:
-            self._samples[name] = self.last = self.last + 1
-            self.new_samples.append((self.last, self.since_s, *name))
-        return self._samples.get(name, 0)
+        """Return the number of a series."""
+        return self._samples.get(name) or self._add(self._samples, name)

@@ -141,6 +141,10 @@ class RecordStore(Protocol):
         """
 
     @property
+    def fitting_hours(self) -> float | None:
+        """How many hours fit into the disk budget, if that is known to shorten the retention."""
+
+    @property
     def disk_bytes(self) -> int:
         """The disk space that the store uses in the collector's directory."""
 

@@ -51,4 +51,6 @@ def merged_fields(
         points = by_step((point for each in some for point in each.points), 1000 * step_s)
         found.append(some[0].model_copy(update={"points": points}))
     found.sort(key=lambda each: (-each.total.refused, -each.total.passed))
-    return {"counts": found[: query.top], "more": len(found) > query.top, "step_ms": 1000 * step_s}
+    shown = found if query.focus.is_whole else found[: query.top]
+    left_out = len(found) - len(shown)
+    return {"counts": shown, "more": left_out > 0, "left_out": left_out, "step_ms": 1000 * step_s}

@@ -152,6 +152,7 @@ class DuckRecords:
         """The ids of the emitters in the newest file."""
         self._is_full = True
         self.disk_bytes = 0
+        self.fitting_hours: float | None = None
 
     @property
     def oldest_ms(self) -> int:
@@ -247,6 +248,11 @@ class DuckRecords:
         with self.database.writing() as connection:
             files = self._on_disk()
             sizes = [each.size_bytes for each in files]
+            if finished_bytes := sum(sizes[:-1]):
+                # The newest file is left out, because its log is not compressed yet.
+                fitting_s = (files[-1].begun_s - files[0].begun_s) * bytes_max / finished_bytes
+                is_short = fitting_s < kept_s - period_s
+                self.fitting_hours = round(fitting_s / HOUR_S, 2) if is_short else None
             while files and (
                 sum(sizes) > bytes_max or files[0].begun_s + period_s < now_s - kept_s
             ):

@@ -93,6 +93,7 @@ class VictoriaRecords:
     """Stores spans and logs in VictoriaLogs, either on a single server or in a cluster."""
 
     disk_bytes = 0
+    fitting_hours = None
     oldest_ms = 0
 
     def __init__(self, remote: RemoteSystem, wall_ms: Callable[[], int]) -> None:

@@ -8,13 +8,15 @@ import random
 import re
 import textwrap
 from collections.abc import Callable, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import machine, outbox, readings
+from ssgovern.capabilities.telemetry.alarms import machine, outbox, readings, surveying
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
 from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator, Measurements
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
@@ -659,3 +661,42 @@ def test_a_rollout_waits_while_an_alarm_misses_intervals(
     assert doubt_about(world.ledger, "prod", [("orders", "errors", "")]) == doubt
     world.play(".")
     assert doubt_about(world.ledger, "prod", [("orders", "errors", "")]) is None
+
+
+@pytest.mark.parametrize("item_bytes", [512 << 10, 6_000])
+def test_minor_alarms_never_hold_back_a_critical_one(
+    monkeypatch: pytest.MonkeyPatch, item_bytes: int
+) -> None:
+    """Regression: with 500 alarms open in staging, a critical one in production stayed pending."""
+    monkeypatch.setattr(config_limits, "CONFIG_CONTENT_BYTES_MAX", item_bytes)
+    monkeypatch.setattr(limits, "ALARMS_MAX", 600)
+    down = "{name: down, when: {metric: instances, below: 1}, for: 0s, level: %s, tell: [ops]}"
+    world, production = AlarmWorld(), dict[str, int]()
+    world.alarm_rules = {
+        (namespace, "*", "down"): rule_of("alarm", down % level)
+        for namespace, level in (("staging", "info"), ("prod", "critical"))
+    }
+
+    async def measure(_rules: AlarmRules, starts_ms: Sequence[int]) -> Measurements:
+        staging = IntervalData(instances={f"s{number}": 0 for number in range(600)})
+        both = {"staging": staging, "prod": IntervalData(instances=production)}
+        return Measurements(dict.fromkeys(starts_ms, both))
+
+    monkeypatch.setattr(world, "measure", measure)
+    assert len(world.play(".")) == limits.ALARMS_BATCH_MAX
+    production["payments"] = 0
+    world.play(".")
+    assert world.received[limits.ALARMS_BATCH_MAX].service == "payments"
+    world.play("." * 6)
+    assert len(world.received) == len({each.key for each in world.received}) == 601
+    ledger = world.ledger
+    assert (ledger.alarms[0].service, len(ledger.limits_hit)) == ("payments", 1)
+    assert len(ledger.alarms) + ledger.unlisted.get("staging", 0) == 601
+    assert len(world.content) <= item_bytes
+    doubt = doubt_about(ledger, "staging", [("s599", "down", "")])
+    assert doubt == ("unread" if item_bytes == 6_000 else None)
+
+    monkeypatch.setattr(surveying, "read_record", lambda *_: asyncio.sleep(0, ledger))
+    context: Any = SimpleNamespace(cluster=SimpleNamespace(registry=lambda _: asyncio.sleep(0)))
+    [notice] = asyncio.run(surveying.ClusterSurvey(context)._alarms())
+    assert (notice.level, notice.detail) == ("warning", ledger.limits_hit[0])

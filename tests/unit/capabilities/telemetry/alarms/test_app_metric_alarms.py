@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -195,3 +196,40 @@ def test_a_condition_that_cannot_be_read_is_rejected(stores: Stores, when: str, 
     """The message says what to write instead."""
     with pytest.raises(InvalidArgumentError, match=fault):
         evaluated(stores, "shop", when)
+
+
+@pytest.mark.parametrize(("successor_s", "highest"), [(135, 600), (15, 1200)])
+def test_a_replaced_process_does_not_count_twice(
+    tmp_path: Path, successor_s: int, highest: int
+) -> None:
+    """Regression: a gauge was held beside its successor's. Processes that overlap do add up."""
+    exports = dict.fromkeys((0, 60, 120), "old") | dict.fromkeys(range(successor_s, 300, 60), "new")
+    rules, values = rules_of("shop", "metric: gauge, name: depth, above: 1000"), list[float]()
+    with closing(Stores(tmp_path)) as stores:
+        for at_s in range(0, 300, 5):
+            stores.now_ms = at_ms = NOW_MS + 1000 * at_s
+            if at_s in exports:
+                depth = gauge("depth", point(0, at_ms, as_int=600))
+                stores.send("metrics", export(depth, instance=exports[at_s]))
+            if at_s % 20 == 5:
+                [data] = measured(stores, rules, [at_ms - 25_000]).intervals.values()
+                [readings] = data["default"].app_metrics.values()
+                values += [each.value for each in readings.values()]
+    assert (min(values), max(values)) == (600, highest)
+
+
+def test_a_percentile_beyond_the_last_bucket_is_only_a_floor(tmp_path: Path) -> None:
+    """Regression: calls of 3 s had a p99 of 500 ms, which an alarm took for good news."""
+    with closing(Stores(tmp_path)) as stores:
+        for minute in range(1, 6):
+            stores.now_ms = at_ms = START_MS + 60_000 * minute
+            buckets = {"explicit_bounds": [100, 500], "bucket_counts": [0, 0, 10 * minute]}
+            took = point(START_MS, at_ms, count=10 * minute, sum=30_000 * minute, **buckets)
+            stores.send("metrics", export(histogram("took", took)))
+        stores.now_ms, p99 = END_MS + 15_000, "metric: histogram, name: took, stat: p99"
+        [event], [problem] = evaluated(stores, "shop", f"{p99}, above: 1000")
+        assert event.value == pytest.approx(3_000)
+        assert "add larger buckets" in problem
+        rules = rules_of("shop", f"{p99}, above: 5000")
+        [data] = measured(stores, rules, [END_MS - 10_000]).intervals.values()
+    assert not watching.evaluate(AlarmLedger(), rules, data, END_MS), "it has no reading"

@@ -117,3 +117,13 @@ def test_any_span_is_translated(text: str, time_ms: int, layer: int, kind: int) 
         tags, operation=text, peer=text, layer=layer, type=kind, is_error=True, **times
     )
     assert len(span.span_id) == 8
+
+
+def test_a_scheduled_job_is_a_call() -> None:
+    """Regression: the failed runs of `@Scheduled` methods were neither calls nor errors."""
+    mark, local = {"x-le": '{"logic-span":true}'}, {"type": 2, "layer": 0, "is_error": True}
+    job = translated(mark, operation="SpringScheduled/Billing.run", **local)
+    assert (job.kind, job.status.code) == (Span.SPAN_KIND_CONSUMER, 2)
+    assert call_of(job.SerializeToString()).route == "SpringScheduled/Billing.run"
+    assert translated(mark, parent_id=0, **local).kind == Span.SPAN_KIND_INTERNAL
+    assert translated({}, **local).kind == Span.SPAN_KIND_INTERNAL
