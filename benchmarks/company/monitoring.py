@@ -1,0 +1,315 @@
+"""Measure how the reference company is monitored: the collector, alarms, pages and planted faults.
+
+The node and its collector share the first core, and the agents have the last. The exit code is 1
+if a planted fault was missed. For example:
+
+    python -m benchmarks.company.monitoring --victorialogs PROGRAM
+"""
+
+import argparse
+import asyncio
+import json
+import os
+import random
+import re
+import resource
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import httpx
+import psutil
+import uvloop
+
+from benchmarks.company.agents import METRICS_PERIOD_S, PERIOD_S, AgentLoad, Agents
+from benchmarks.company.history import write_history
+from benchmarks.company.plan import NAMESPACES, RECEIVER, Company, CompanyService
+from benchmarks.company.servers import COMMAND, Installation, ServerProcess, our_nodes
+from benchmarks.contender import HOST, Place, StartError, free_port, on_cores
+from benchmarks.cpu import no_full_collections
+from ssgovern.api.http.console.query_cache import STILL_WAITING
+from ssgovern.capabilities.telemetry.limits import ALARMS_LAG_MS
+
+_PARTS = ("tenth", "http", "grpc", "peer", "two")
+_FAULTS = ("errors", "heap", "latency", "busy")
+_FOR_ALL = """
+kind: alarm
+service: "*"
+rules:
+- {name: errors, when: {metric: error-ratio, above: 5%, of-at-least: 20}, level: critical, TELL}
+- {name: down, when: {metric: instances, below: 1}, level: critical, TELL}
+- {name: refused, when: {metric: refused-ratio, above: 10%, of-at-least: 20}, TELL}
+- {name: slow, when: {metric: p99, above: 800ms, on: route, only: /checkout}, TELL}
+- {name: disk, when: {metric: disk, above: 85%, on: machine}, TELL}
+- {name: busy, when: {metric: cpu, above: 75%}, for: 10s, TELL}
+- {name: heap, when: {metric: heap, above: 1GiB}, for: 10s, TELL}
+- {name: latency, when: {metric: p99, above: 500ms}, TELL}
+""".replace("TELL", f"tell: [{RECEIVER}]")
+"""The manual's starter alarms, and one for each further kind of planted fault."""
+_PAGES = {
+    "Overview": "/overview",
+    "Topology": "/telemetry",
+    "A service": f"/telemetry/services/default/{CompanyService(0).name}",
+    "Machines": "/telemetry/machines",
+    "Alarms": "/telemetry/alarms",
+    "A service, 24 hours": f"/telemetry/services/default/{CompanyService(0).name}?range=24h",
+    "Topology, 24 hours": "/telemetry?range=24h",
+}
+_UNFINISHED = re.compile('still waiting|did not answer in time|id="tm-fault"')
+_FAULTS_S_MAX = 150
+
+
+class MonitoredCompany:
+    """A node with its collector, the company's rules and instances, and a webhook."""
+
+    def __init__(self, company: Company, place: Place) -> None:
+        self.company, self.place = company, place
+        self.started_s = time.time()
+        self.agents = Agents(company, self.started_s - 1)
+        self.ports = {"http": free_port(), "grpc": free_port()}
+        self.late_s: dict[tuple[str, str], float] = {}
+        """For each service and alarm that fired, how long after it was due its message came."""
+        self.nodes: Installation
+        self.web: httpx.AsyncClient
+
+    async def start(self, stack: AsyncExitStack, hours: int, cores: Sequence[int]) -> None:
+        directory, receivers = (
+            self.place.directory / "telemetry",
+            self.place.directory / "hook.toml",
+        )
+        directory.mkdir(parents=True)
+        stack.callback(shutil.rmtree, directory)
+        hook = await stack.enter_async_context(await asyncio.start_server(self._on_hook, HOST, 0))
+        url = f"http://{HOST}:{hook.sockets[0].getsockname()[1]}/"
+        receivers.touch(0o600)
+        receivers.write_text(f'[{RECEIVER}]\ntype = "webhook"\nurl = "{url}"\n')
+        nodes = our_nodes(self.place, 1, ["--telemetry-start=never"])
+        self.nodes = await stack.enter_async_context(nodes)
+        console = f"http://{self.nodes.addresses('http')}"
+        web = httpx.AsyncClient(base_url=console, trust_env=False, timeout=60)
+        self.web = await stack.enter_async_context(web)
+
+        def write() -> int:
+            with on_cores(cores):
+                return write_history(directory, self.company, hours)
+
+        rows, _ = await asyncio.gather(asyncio.to_thread(write), self._populate(stack))
+        form = {"user": "admin", "password": self.nodes.password}
+        await self.web.post("/login", data=form, headers={"origin": console})
+        self.collector = await self.add_collector(
+            stack,
+            self.place,
+            self.ports,
+            f"--receivers-file={receivers}",
+            f"--disk-bytes={8 << 30}",
+        )
+        took_s = time.time() - self.started_s
+        print(f"{len(self.company.services)} services, {rows:,} rows of history ({took_s:.0f} s)")
+
+    async def _populate(self, stack: AsyncExitStack) -> None:
+        await self.nodes.add_users(self.company)
+        for namespace in NAMESPACES:
+            folder = self.nodes.directory / "rules" / namespace
+            folder.mkdir(parents=True)
+            (folder / "all.yaml").write_text(_FOR_ALL)
+        await self.nodes.apply_rules(self.company)
+        clients = {e: await stack.enter_async_context(self.nodes.connect(e)) for e in NAMESPACES}
+        for first in range(0, len(self.agents.programs), 100):
+            await asyncio.gather(
+                *(
+                    clients[each.service.namespace].register(
+                        each.service.name, host=each.host, port=80, version="v2", ephemeral=False
+                    )
+                    for each in self.agents.programs[first : first + 100]
+                )
+            )
+
+    async def add_collector(
+        self, stack: AsyncExitStack, place: Place, ports: dict[str, int], *flags: str
+    ) -> psutil.Process:
+        """Start a collector, and wait until it answers."""
+        argv = ["env", f"SS_GOVERN_TOKEN={self.nodes.admin_token}", *COMMAND, "telemetry", *flags]
+        argv += ["--dir=telemetry", f"--server={self.nodes.addresses('listen')}"]
+        server = _started(stack, [*argv, *(f"--{k}-port={n}" for k, n in ports.items())], place)
+        path, admin = "/api/v1/telemetry/status", f"Bearer {self.nodes.admin_token}"
+        while server.processes():
+            status = await self.web.get(path, headers={"authorization": admin})
+            if f':{ports["grpc"]}"' in status.text:
+                return server.processes()[0]
+            await asyncio.sleep(0.3)
+        raise StartError(f"a collector exited: see {server.log}")
+
+    async def _on_hook(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        head = (await reader.readuntil(b"\r\n\r\n")).lower()
+        body = await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
+        for each in (e for e in json.loads(body)["events"] if e["change"] == "firing"):
+            due_s = (each["time_ms"] + ALARMS_LAG_MS) / 1000
+            self.late_s.setdefault((each["service"], each["name"]), time.time() - due_s)
+        writer.write(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")
+        writer.close()
+
+    @asynccontextmanager
+    async def sending(self, ports: Sequence[int], **options: Any) -> AsyncIterator[AgentLoad]:
+        """Let the agents send. The block begins once each has connected."""
+        load = AgentLoad(self.agents, ports, self.nodes.program_token, **options)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(load.run(stop := asyncio.Event()))
+            await asyncio.sleep(PERIOD_S)
+            yield load
+            stop.set()
+        sent, accepted = load.counts["sent"], load.counts["accepted"]
+        print(
+            f"  {sent - accepted:,} of {sent:,} requests were not accepted whole;"
+            f" the load itself was up to {load.behind_s:.1f} s late"
+        )
+
+    def plant_faults(self, rng: random.Random) -> set[tuple[str, str]]:
+        """Make ten services faulty, among them the two quietest and the two last by name."""
+        services = self.company.services
+        callers = Counter(callee for each in self.agents.programs for callee in each.callees)
+        largest = [each for each in services if each.namespace == NAMESPACES[0]]
+        chosen = sorted(largest, key=lambda each: callers[each])[:2]
+        chosen += sorted(largest, key=lambda each: each.name)[-2:]
+        chosen = list(dict.fromkeys([*chosen, *rng.sample(services, 10)]))[:10]
+        faults = dict(zip(chosen, [*_FAULTS[:2], *_FAULTS, *_FAULTS], strict=True))
+        self.agents.faults = {each.number: fault for each, fault in faults.items()}
+        return {(each.name, fault) for each, fault in faults.items()}
+
+    async def page(self, path: str) -> tuple[str, str]:
+        """Load a page as a browser does; return it, and the time until it had its data."""
+        began_s = time.monotonic()
+        text = (await self.web.get(path)).raise_for_status().text.partition("<main")[2]
+        if STILL_WAITING in text:
+            async with self.web.stream("GET", f"/live{path}") as updates:
+                async for text in updates.aiter_lines():
+                    if "tm-" in text:
+                        break
+        took = f"{time.monotonic() - began_s:.2f} s"
+        text = (await self.web.get(path)).text.partition("<main")[2]
+        return text, f"incomplete after {took}" if _UNFINISHED.search(text) else took
+
+    async def time_pages(self) -> dict[str, str]:
+        pages = {}
+        for name, path in _PAGES.items():
+            pages[name], took = await self.page(path)
+            (self.place.directory / f"{name}.html").write_text(pages[name])
+            print(f"  {name}: {took}")
+            await asyncio.sleep(self.company.size)
+        return pages
+
+
+def _started(stack: AsyncExitStack, argv: Sequence[str], place: Place) -> ServerProcess:
+    server = ServerProcess(argv, place, {})
+    server.start()
+    stack.push_async_callback(server.end, signal.SIGKILL)
+    return server
+
+
+async def _cost(what: str, load: AgentLoad, seconds: float, *servers: psutil.Process) -> None:
+    before_s = [sum(each.cpu_times()[:2]) for each in servers]
+    accepted, began_s = load.counts["accepted"], time.monotonic()
+    await asyncio.sleep(seconds)
+    seconds = time.monotonic() - began_s
+    rate = (load.counts["accepted"] - accepted) / seconds / len(servers)
+    for server, cpu_s in zip(servers, before_s, strict=True):
+        share = (sum(server.cpu_times()[:2]) - cpu_s) / seconds
+        status = await asyncio.to_thread(Path(f"/proc/{server.pid}/status").read_text)
+        peak_mb = int(status.partition("VmHWM:")[2].split()[0]) >> 10
+        print(
+            f"{what}: {rate:,.0f} requests a second, {share:.0%} of a core,"
+            f" {1e6 * share / max(rate, 1):.0f} µs a request, at most {peak_mb:,} MB so far"
+        )
+
+
+async def _over_http(run: MonitoredCompany, asked: argparse.Namespace) -> int:
+    """Measure the collector and the pages while ten services are faulty; count the missed ones."""
+    planted, until_s = run.plant_faults(random.Random(asked.seed)), time.time() + _FAULTS_S_MAX
+    async with run.sending([run.ports["http"]]) as load:
+        await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
+        await _cost("HTTP", load, 2 * asked.seconds, run.collector)
+        while not planted <= run.late_s.keys() and time.time() < until_s:
+            await asyncio.sleep(1)
+        overview = (await run.time_pages())["Overview"]
+    shown = {each for each in planted if f"{each[1]} · {each[0]}" in overview}
+    sent = planted & run.late_s.keys()
+    print(
+        f"  of 10 faults (seed {asked.seed}), {len(shown)} are on the Overview and {len(sent)}"
+        f" reached the webhook, at most {max(run.late_s.values(), default=0):.1f} s late;"
+        f" {len(run.late_s.keys() - planted)} other alarms fired"
+    )
+    return len(planted - (shown & sent))
+
+
+async def _beside_peer(run: MonitoredCompany, program: Path, seconds: float) -> None:
+    """VictoriaLogs accepts only logs, so both servers receive only those."""
+    async with run.sending([run.ports["http"]], signals=["logs"]) as load:
+        await _cost("Only logs", load, seconds, run.collector)
+    async with AsyncExitStack() as stack:
+        argv = [str(program), f"-httpListenAddr={HOST}:{(port := free_port())}"]
+        peer = _started(stack, argv, run.place.member(3))
+        await asyncio.sleep(1)
+        async with run.sending([port], signals=["logs"], prefix="/insert/opentelemetry") as load:
+            await _cost("Only logs, VictoriaLogs", load, seconds, *peer.processes())
+
+
+async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int]) -> int:
+    missed = 0
+    if "tenth" in asked.parts:
+        async with AsyncExitStack() as stack:
+            place = Place(directory / "tenth", cores[:1], cores[-1:])
+            run = MonitoredCompany(Company(asked.size / 10), place)
+            await run.start(stack, asked.hours, cores)
+            async with run.sending([run.ports["http"]]) as load:
+                await _cost("HTTP", load, asked.seconds / 2, run.collector)
+                await run.time_pages()
+    async with AsyncExitStack() as stack:
+        run = MonitoredCompany(Company(asked.size), Place(directory, cores[:1], cores[-1:]))
+        await run.start(stack, asked.hours, cores)
+        if "peer" in asked.parts and asked.victorialogs:
+            await _beside_peer(run, asked.victorialogs, asked.seconds / 2)
+        if "http" in asked.parts:
+            missed = await _over_http(run, asked)
+        if "grpc" in asked.parts:
+            async with run.sending([run.ports["grpc"]], is_grpc=True) as load:
+                await _cost("gRPC", load, asked.seconds, run.collector)
+        if "two" in asked.parts:
+            ports = {"http": free_port(), "grpc": free_port()}
+            place = Place(directory / "second", cores[1:2] or cores, cores[-1:])
+            second = await run.add_collector(stack, place, ports)
+            run.agents = Agents(Company(2 * asked.size), run.started_s - 1)
+            async with run.sending([run.ports["http"], ports["http"]]) as load:
+                await _cost("Twice the load on two", load, 2 * asked.seconds, run.collector, second)
+    return missed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("--parts", nargs="+", choices=_PARTS, default=_PARTS, help="http includes pages and faults")
+    add("--size", type=float, default=1.0, help="1 is 1,000 services and 5,000 agents")
+    add("--hours", type=int, default=24, help="the length of the history")
+    add("--seconds", type=float, default=20.0, help="the length of a measurement")
+    add("--seed", type=int, default=random.randrange(10_000), help="chooses the faulty services")
+    add("--victorialogs", type=lambda text: Path(text).resolve(), help="the program victoria-logs")
+    add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its logs and pages")
+    asked, cores = parser.parse_args(), sorted(os.sched_getaffinity(0))
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    asked.dir.mkdir(parents=True, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix="monitoring-", dir=asked.dir)).resolve()
+    print(f"logs and pages are in {directory}")
+    with on_cores(cores[-1:]), no_full_collections():
+        return int(uvloop.run(_measure(asked, directory, cores)) > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
