@@ -178,14 +178,15 @@ class Agents:
 class _HttpExporter(asyncio.Protocol):
     """One connection of an agent. It is in `idle` whenever it can send."""
 
-    def __init__(self, load: "AgentLoad", idle: list["_HttpExporter"]) -> None:
-        self._load, self._idle, self._input = load, idle, b""
+    def __init__(self, load: "AgentLoad", number: int, idle: list["_HttpExporter"]) -> None:
+        self._load, self._number, self._idle, self._input = load, number, idle, b""
         self.transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
 
     def connection_lost(self, _error: Exception | None) -> None:
+        self._load.connections[self._number] -= 1
         if self in self._idle:
             self._idle.remove(self)
 
@@ -254,7 +255,11 @@ class _GrpcExporter(_HttpExporter):
 
 
 class AgentLoad:
-    """Sends on time, whether or not earlier requests were answered. Agents share out the ports."""
+    """Sends on time, to the ports in turn.
+
+    Like a real agent, each has at most three connections. If all of them wait for an answer, its
+    request is left out, and counts as refused.
+    """
 
     def __init__(
         self,
@@ -273,6 +278,7 @@ class AgentLoad:
         self._kind = _GrpcExporter if is_grpc else _HttpExporter
         self._idle: list[list[_HttpExporter]] = [[] for _ in agents.programs]
         self._opened: list[_HttpExporter] = []
+        self.connections = Counter[int]()
 
     async def run(self, stop: asyncio.Event) -> None:
         """Send until `stop` is set, and wait for the last answers as long as an agent would."""
@@ -298,18 +304,22 @@ class AgentLoad:
         body = self._agents.body(signal, number, now_s)
         if self._idle[number]:
             self._idle[number].pop().send(signal, body)
+        elif self.connections[number] == len(SIGNALS):
+            self.counts["refused"] += 1
         else:
+            self.connections[number] += 1
             tasks.create_task(self._connect(signal, number, body))
 
     async def _connect(self, signal: str, number: int, body: bytes) -> None:
         try:
             _, exporter = await asyncio.get_running_loop().create_connection(
-                lambda: self._kind(self, self._idle[number]),
+                lambda: self._kind(self, number, self._idle[number]),
                 HOST,
                 self._ports[number % len(self._ports)],
                 local_addr=(self._agents.programs[number].host, 0),
             )
         except OSError:
+            self.connections[number] -= 1
             self.counts["refused"] += 1
         else:
             self._opened.append(exporter)

@@ -59,6 +59,8 @@ _PAGES = {
     "A service": f"/telemetry/services/default/{CompanyService(0).name}",
     "Machines": "/telemetry/machines",
     "Alarms": "/telemetry/alarms",
+}
+_OF_A_DAY = {
     "A service, 24 hours": f"/telemetry/services/default/{CompanyService(0).name}?range=24h",
     "Topology, 24 hours": "/telemetry?range=24h",
 }
@@ -100,9 +102,14 @@ class MonitoredCompany:
             with on_cores(cores):
                 return write_history(directory, self.company, hours)
 
-        rows, _ = await asyncio.gather(asyncio.to_thread(write), self._populate(stack))
-        form = {"user": "admin", "password": self.nodes.password}
-        await self.web.post("/login", data=form, headers={"origin": console})
+        async def prepare() -> None:
+            await self._populate(stack)
+            form = {"user": "admin", "password": self.nodes.password}
+            await self.web.post("/login", data=form, headers={"origin": console})
+            # A node compiles its templates when a page is first opened.
+            await self.web.get("/overview")
+
+        rows, _ = await asyncio.gather(asyncio.to_thread(write), prepare())
         self.collector = await self.add_collector(
             stack,
             self.place,
@@ -195,9 +202,9 @@ class MonitoredCompany:
         text = (await self.web.get(path)).text.partition("<main")[2]
         return text, f"incomplete after {took}" if _UNFINISHED.search(text) else took
 
-    async def time_pages(self) -> dict[str, str]:
+    async def time_pages(self, paths: dict[str, str] = _PAGES) -> dict[str, str]:
         pages = {}
-        for name, path in _PAGES.items():
+        for name, path in paths.items():
             pages[name], took = await self.page(path)
             (self.place.directory / f"{name}.html").write_text(pages[name])
             print(f"  {name}: {took}")
@@ -272,6 +279,8 @@ async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int])
     async with AsyncExitStack() as stack:
         run = MonitoredCompany(Company(asked.size), Place(directory, cores[:1], cores[-1:]))
         await run.start(stack, asked.hours, cores)
+        if "day" in asked.parts:
+            await run.time_pages(_OF_A_DAY)
         if "peer" in asked.parts and asked.victorialogs:
             await _beside_peer(run, asked.victorialogs, asked.seconds / 2)
         if "http" in asked.parts:
@@ -285,7 +294,7 @@ async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int])
             second = await run.add_collector(stack, place, ports)
             run.agents = Agents(Company(2 * asked.size), run.started_s - 1)
             async with run.sending([run.ports["http"], ports["http"]]) as load:
-                await _cost("Twice the load on two", load, 2 * asked.seconds, run.collector, second)
+                await _cost("Twice the load on two", load, asked.seconds, run.collector, second)
     return missed
 
 
@@ -294,7 +303,13 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--parts", nargs="+", choices=_PARTS, default=_PARTS, help="http includes pages and faults")
+    add(
+        "--parts",
+        nargs="+",
+        choices=(*_PARTS, "day"),
+        default=_PARTS,
+        help="http includes pages and faults",
+    )
     add("--size", type=float, default=1.0, help="1 is 1,000 services and 5,000 agents")
     add("--hours", type=int, default=24, help="the length of the history")
     add("--seconds", type=float, default=20.0, help="the length of a measurement")

@@ -307,3 +307,22 @@ def test_a_missing_collector_is_not_blamed_on_the_node(stack: ExitStack, tmp_pat
     done = run_forked("telemetry", "status", "-s", node.address, "--timeout", "600")
     assert done.stderr.startswith("Error: no telemetry collector is running")
     assert "start a node" not in done.stderr
+
+
+@pytest.mark.long
+def test_connections_leave_descriptors_for_the_stores(stack: ExitStack, tmp_path: Path) -> None:
+    """Regression: senders' connections took the last descriptors, and then nothing was stored."""
+    watched = Watched(stack, tmp_path, "--telemetry-start", "never")
+    collector = CollectorProcess(tmp_path / "own", watched.node.address, log=tmp_path / "own.log")
+    collector._command[:0] = "sh", "-c", 'ulimit -n 256 && exec "$@"', "sh"
+    collector.start()
+    stack.callback(collector.kill)
+    watched.collectors(1)
+    for port in (collector.port, collector.grpc_port) * 150:
+        sender = stack.enter_context(socket.create_connection(("127.0.0.1", port), 60))
+        with suppress(ConnectionError):
+            sender.sendall(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n" if port == collector.port else b"")
+            sender.recv(4096)
+    assert collector.process is not None
+    process = psutil.Process(collector.process.pid)
+    wait_until(lambda: process.num_fds() < 200)

@@ -38,6 +38,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.node.tls.ports import NodeTls
+from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.tls import TlsListener
 
@@ -56,7 +57,13 @@ _PREFIX_BYTES = 5
 class OtlpGrpcPort:
     """Call `start` until it succeeds, and `stop` at the end, both on the collector's event loop."""
 
-    def __init__(self, intake: Intake, membership: CollectorMembership) -> None:
+    def __init__(
+        self,
+        intake: Intake,
+        membership: CollectorMembership,
+        descriptors: Descriptors | None = None,
+    ) -> None:
+        self.descriptors = descriptors or Descriptors()
         self.intake, self.membership = intake, membership
         self.connections: set[OtlpGrpcConnection] = set()
         self.tasks: dict[GrpcCall, asyncio.Task[None]] = {}
@@ -109,7 +116,9 @@ class OtlpGrpcConnection(asyncio.Protocol):
         self._sender = (transport.get_extra_info("peername") or ("",))[0]
         self._timer = self._loop.call_later(limits.HTTP_IDLE_MS / 1000.0, self._close_if_idle)
         self._port.connections.add(self)
-        if len(self._port.connections) > telemetry_limits.TELEMETRY_CONNECTIONS_MAX:
+        if is_short := self._port.descriptors.are_short(transport):
+            self._port.descriptors.on_turned_away("OTLP over gRPC")
+        if is_short or len(self._port.connections) > telemetry_limits.TELEMETRY_CONNECTIONS_MAX:
             self._port.intake.refuse()
             self.transport.abort()
         self._flush()

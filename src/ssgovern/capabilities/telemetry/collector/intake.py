@@ -24,7 +24,7 @@ from ssgovern.errors import OverloadedError, SsGovernError
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
 """A commit with at least this many spans and log lines means that the collector is under load."""
-_REQUEST_WAIT_MS = 5
+_REQUEST_WAIT_MS = 10
 """A commit costs as much as dozens of small requests, so each of them delays the next by this."""
 _GROUP_REQUESTS_MAX = 2_048
 """A longer queue is written in several commits, so that its first senders get their answers."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import logging
+import resource
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
@@ -45,6 +46,7 @@ from ssgovern.node.server import resident_bytes
 from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.transport.descriptors import Descriptors
 from ssgovern.version import __version__
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
@@ -54,6 +56,7 @@ _LOCK_TRIES, _LOCK_PAUSE_S = 100, 0.1
 """How long to wait for the directory's lock. The collector of a killed node may need a moment to
 release it.
 """
+_STORES_DESCRIPTORS = 1_024
 _QUERY_THREADS = 2
 
 
@@ -185,8 +188,13 @@ class Collector:
             self._alarms.change_json,
         )
         bounds = Bounds(connections_max=limits.TELEMETRY_CONNECTIONS_MAX)
-        http = HttpServer(app, self._runtime.wall_ms, bounds, body_bytes_max=body_bytes_max)
-        grpc = OtlpGrpcPort(self.intake, self.membership)
+        # Senders must leave descriptors for the stores, which open files at every checkpoint.
+        most = max(resource.getrlimit(resource.RLIMIT_NOFILE)[0], 0)
+        descriptors = Descriptors(most - min(most // 4, _STORES_DESCRIPTORS))
+        http = HttpServer(
+            app, self._runtime.wall_ms, bounds, descriptors, body_bytes_max=body_bytes_max
+        )
+        grpc = OtlpGrpcPort(self.intake, self.membership, descriptors)
         stack.push_async_callback(http.stop)
         stack.push_async_callback(grpc.stop)
 
