@@ -812,6 +812,7 @@ DISMISSAL_PAUSE_MS_MAX = 600_000
 """A client that returns to an unfit node may stay as long as the fault has lasted, within these."""
 DISMISSAL_AGE_MS = 3_000
 """A new connection stays this long, so that a starting application finishes its first reads."""
+DISMISSAL_RETRY_MS = 1_000
 DISMISSALS_PER_CHECK_MAX = 500
 DISMISSALS_KEPT = 100_000
 FOREIGN_OWN_WRITE_MS = 1_000

@@ -143,11 +143,12 @@ def test_clients_are_sent_away_once(fault: Callable[[Site], None]) -> None:
         if fault is not Site.fill_disk:
             with pytest.raises(TimeoutError):
                 await site.session(session.result(), 10)
-        for port, line, failure in (
-            ("eureka", "GET /eureka/apps/delta", 503),
-            ("consul", "GET /v1/health/service/orders?index=1&wait=1ms", 500),
+        for port, line, statuses in (
+            # Regression: the retry of Netflix's client counted as its return, so it stayed.
+            ("eureka", "GET /eureka/apps/delta", [503, 503, 200]),
+            ("consul", "GET /v1/health/service/orders?index=1&wait=1ms", [500, 200, 200]),
         ):
-            assert [(await site.ask(port, line))[0] for _ in range(3)] == [failure, 200, 200]
+            assert [(await site.ask(port, line))[0] for _ in range(3)] == statuses
         assert await site.listen(35) == 200
         await asyncio.sleep(31)
         assert await site.listen(AT_ONCE_S) == 503

@@ -59,7 +59,10 @@ class Fitness:
 class Dismissals:
     """Remembers when one port has sent each of its clients away."""
 
-    def __init__(self, fitness: Fitness) -> None:
+    def __init__(self, fitness: Fitness, *, twice: bool = False) -> None:
+        """With `twice`, a client's immediate retry is not its return, and is due too."""
+        self._twice = twice
+        self._retry_until_s: dict[int, float] = {}
         self.fitness = fitness
         self._sent_s: dict[int, float] = {}
         """By the hash of a client, whose name may be long; oldest first."""
@@ -77,9 +80,15 @@ class Dismissals:
         lasted_ms = (sent_s - fitness.since_s) * 1000.0
         pause_ms = min(max(lasted_ms, limits.DISMISSAL_PAUSE_MS_MIN), limits.DISMISSAL_PAUSE_MS_MAX)
         if lasted_ms >= 0.0 and (now_s - sent_s) * 1000.0 < pause_ms:
-            return connected_s < sent_s
-        self._sent_s.pop(key, None)
-        self._sent_s[key] = now_s
+            if connected_s >= sent_s:
+                return now_s < self._retry_until_s.pop(key, -math.inf)
+        else:
+            self._sent_s.pop(key, None)
+            self._sent_s[key] = now_s
+        if self._twice:
+            self._retry_until_s[key] = now_s + limits.DISMISSAL_RETRY_MS / 1000.0
         if len(self._sent_s) > limits.DISMISSALS_KEPT:
-            del self._sent_s[next(iter(self._sent_s))]
+            oldest = next(iter(self._sent_s))
+            del self._sent_s[oldest]
+            self._retry_until_s.pop(oldest, None)
         return True

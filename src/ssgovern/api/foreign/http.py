@@ -292,6 +292,8 @@ class Dialect(NamedTuple):
 
     An unfit node fails one such request of each client. Never include an application's first read.
     """
+    retries_same_node: bool = False
+    """Whether a client may repeat a failed poll at the same node before it tries another."""
 
 
 class ForeignApp:
@@ -317,7 +319,7 @@ class ForeignApp:
         self.outside = outside
         self.listeners = Listeners()
         access.listeners.append(lambda _changed: self.listeners.recheck())
-        self._dismissals = Dismissals(fitness)
+        self._dismissals = Dismissals(fitness, twice=dialect.retries_same_node)
         fitness.listeners[self.listeners.recheck] = None
 
     def stop(self) -> None:

@@ -102,7 +102,8 @@ class EurekaRoutes:
         ):
             for base in _BASES:
                 router.add(method, f"{base}/{path}", partial(self._authenticated, handle))
-        return Dialect(router, self._rejection, _body_bytes_max, _is_poll)
+        # After a failure, Netflix's client starts again at the top of its list of nodes.
+        return Dialect(router, self._rejection, _body_bytes_max, _is_poll, retries_same_node=True)
 
     async def _authenticated(
         self, handle: Callable[[_Call], Awaitable[Response]], request: Request
