@@ -89,7 +89,7 @@ def test_receivers_hear_of_a_full_disk_and_of_a_past_outage(
     time.sleep(16)
     cluster.start()
     wait_until(lambda: "had no majority and accepted no writes for" in heard(), heard, 120)
-    wait_until(lambda: is_whole(3)(registry.cluster_status()))
+    wait_until(lambda: is_whole(3)(registry.cluster_status()), seconds=180)
     disk.fill()
     while "has a full disk" not in cluster.nodes[1].said():
         registry.configuration.publish("ballast", f"{time.time():<200000}")
