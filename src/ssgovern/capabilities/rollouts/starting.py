@@ -210,13 +210,15 @@ async def _survey_callers(
     # A node follows a service for its ports, which are named below if a client has asked there.
     clients = [each.client for each in unable if each.client.client_name != NODE_CLIENT_NAME]
     named = [f"{each.client_name} at {each.address}" for each in clients]
-    position = (await registry.subscribers(rollout.service, group=rollout.group)).position
-    if position is not None:
+    subscribers = await registry.subscribers(rollout.service, group=rollout.group)
+    if (position := subscribers.position) is not None:
         wait_s = limits.ROLLOUT_ACKNOWLEDGED_MS / 1000
         delivery = await registry.await_applied(
             rollout.service, position, group=rollout.group, timeout=wait_s
         )
-        ports = [f"port {each}" for each in delivery.unconfirmed_ports]
+        # A busy node may not answer within the short wait.
+        unconfirmed = {*subscribers.unconfirmed_ports, *delivery.unconfirmed_ports}
+        ports = [f"port {each}" for each in sorted(unconfirmed)]
         in_dubbo = [each for each in ports if each in ("port nacos", "port zookeeper")]
         if in_dubbo and _reaches_dubbo(rollout, instances, [checked.document, *documents]):
             rollout.cautions["dubbo"] = ", ".join(in_dubbo)
