@@ -177,11 +177,16 @@ async def connected(
     token: str = "",
     credentials: grpc.ChannelCredentials | None = None,
     client_ip: str = "",
+    agent: str = "test",
     **setup: object,
 ) -> AsyncIterator[NacosClient]:
     """Connect, and set the connection up unless `version` is None. Leaving says no goodbye."""
     target = f"127.0.0.1:{http_port + 1000}"
-    options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
+    options = [
+        ("grpc.use_local_subchannel_pool", 1),
+        ("grpc.enable_http_proxy", 0),
+        ("grpc.primary_user_agent", agent),
+    ]
     channel = (
         grpc.aio.insecure_channel(target, options)
         if credentials is None

@@ -16,6 +16,14 @@ NACOS_READ_BUDGET_BYTES = 32 << 10
 """How much gRPC input one iteration of the event loop handles: about a hundred calls."""
 NACOS_PATIENCE_MS = 3_000
 """The clients' timeout for a request. One that has been queued for longer is rejected."""
+NACOS_COLD_MS = 60_000
+"""For this long after the port has opened, first requests may be slow."""
+NACOS_PYTHON_PAUSE_MS = 1_000
+"""How long a cold or overloaded node delays a new connection of the Python client."""
+NACOS_PYTHON_SETUP_MS_MAX = 4_000
+"""How long its setup waits for the requests on an earlier connection. The client waits for 5 s."""
+NACOS_PYTHON_SETTLED_MS = 4_000
+"""How long such a node delays the first changes of items on that connection."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
 """How many bytes of incomplete input and unsent output one connection may buffer. A connection that
 exceeds this limit is closed.

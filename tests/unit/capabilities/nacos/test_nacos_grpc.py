@@ -79,6 +79,52 @@ def test_calls_wait_for_the_read_budget_but_new_connections_do_not(
     with_nacos(tmp_path, body)
 
 
+def test_a_cold_node_delays_only_new_connections_of_python_clients(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: the client's second connection cancelled the requests on its first."""
+    monkeypatch.setattr(nacos_limits, "NACOS_COLD_MS", 600_000)
+    monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_PAUSE_MS", 1)
+
+    async def body(served: Served) -> None:
+        port = served.ports["nacos"]
+        async with connected(port, PYTHON, agent="grpc-python") as first:
+            monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_PAUSE_MS", 600_000)
+            async with connected(port, None, agent="grpc-python") as second:
+                checking = asyncio.create_task(second.ok("ServerCheckRequest"))
+                async with connected(port) as java:
+                    await java.register("orders", 1001)
+                await first.register("orders", 1002)
+                assert checking.cancel()
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_cold_node_delays_the_first_changes_for_a_python_client(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: after a restore, a change made the client ask just as it switched nodes."""
+    monkeypatch.setattr(nacos_limits, "NACOS_COLD_MS", 600_000)
+    monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_SETTLED_MS", 600_000)
+
+    async def body(served: Served) -> None:
+        port, labels = served.ports["nacos"], {"module": "config"}
+        await served.registry.configuration.publish("a", "one")
+        async with connected(port, PYTHON, labels=labels) as new:
+            monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_SETTLED_MS", 500)
+            async with connected(port, PYTHON, labels=labels, abilityTable={}) as settling:
+                assert "abilityTable" in await settling.pushed()
+                listened = listening_to(a=md5("one"))
+                for client in (new, settling):
+                    await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
+                waiting = asyncio.create_task(new.pushed())
+                await served.registry.configuration.publish("a", "two")
+                assert (await settling.pushed())["dataId"] == "a"
+                assert waiting.cancel()
+
+    with_nacos(tmp_path, body)
+
+
 def test_a_request_whose_client_has_timed_out_is_not_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

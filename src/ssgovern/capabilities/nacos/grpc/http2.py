@@ -123,6 +123,8 @@ class Http2Server:
         self._on_call = on_call
         self.buffered_bytes = 0
         """The total size of incomplete incoming messages and of output held by flow control."""
+        self.user_agent = b""
+        """The header of the newest call."""
         self._input = b""
         self._has_preface = False
         self._decoder = HeaderDecoder()
@@ -217,6 +219,7 @@ class Http2Server:
                 self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
                 return
             self._calls[stream] = GrpcCall(stream, headers.get(b":path", b""))
+            self.user_agent = headers.get(b"user-agent", b"")
             if self._on_call is not None:
                 self._on_call(self._calls[stream], headers)
         if flags & END_STREAM and (call := self._calls.get(stream)) is not None:

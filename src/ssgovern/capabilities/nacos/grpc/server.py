@@ -35,6 +35,7 @@ from ssgovern.transport.tls import TlsListener
 log = logging.getLogger("ssgovern.nacos")
 
 _UNARY, _STREAM = b"/Request/request", b"/BiRequestStream/requestBiStream"
+_QUIET_S = 0.1
 _ABILITIES = {
     "supportPersistentInstanceByGrpc": True,
     "fuzzyWatch": False,
@@ -65,6 +66,14 @@ class GrpcPort:
         self.buffered_bytes = 0
         """The total bytes buffered for all connections."""
         self.connections: dict[GrpcConnection, None] = {}
+        self.of_python: dict[str, dict[GrpcConnection, None]] = {}
+        """The connections of Python clients, by their address."""
+        self._warm_s = self.loop.time() + nacos_limits.NACOS_COLD_MS / 1000.0
+
+    @property
+    def may_be_slow(self) -> bool:
+        """Whether the cluster may need more than a few milliseconds for a request."""
+        return self.loop.time() < self._warm_s or self.context.loads.hold.is_active
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
@@ -110,7 +119,7 @@ class GrpcConnection(TcpConnection):
         self._counted_bytes = 0
         self._will_flush = False
         self._received_s = grpc.loop.time()
-        self._probed_s = 0.0
+        self._probed_s = self._answered_s = self._settled_s = 0.0
 
     def __repr__(self) -> str:
         return f"<GrpcConnection {self._id} calls={len(self._answering)}>"
@@ -129,6 +138,10 @@ class GrpcConnection(TcpConnection):
         del grpc.connections[self]
         grpc.buffered_bytes -= self._counted_bytes
         if self.session is not None:
+            if self.session.is_python:
+                del grpc.of_python[self.address][self]
+                if not grpc.of_python[self.address]:
+                    del grpc.of_python[self.address]
             self.session.is_open = False
             grpc.subscriptions.on_closed(self.session)
             grpc.holdings.on_closed(self.session)
@@ -218,17 +231,38 @@ class GrpcConnection(TcpConnection):
             begun = self._grpc.requests.begin(message, self._id, is_set_up=self.session is not None)
             if isinstance(begun, Payload) and self._grpc.reads.is_input_abandoned:
                 begun = self._grpc.requests.reject_late(begun)
-            if isinstance(begun, bytes):
+            if isinstance(begun, bytes) and not self._must_pause():
                 self._respond(call, begun)
                 return
             self._answering[call] = len(message)
             self._answering_bytes += len(message)
             self.port.start(self._answer(call, begun, self.session))
 
-    async def _answer(self, call: GrpcCall, payload: Payload, session: NacosSession | None) -> None:
-        # Since the call arrived, the same read may have set the session up, or closed it.
-        session = session or self.session
-        self._respond(call, await self._grpc.requests.answer(payload, self.address, session))
+    def _must_pause(self) -> bool:
+        """Whether to delay the check with which a client begins a connection.
+
+        After an outage, Nacos's Python client connects twice, to any two of the nodes. When the
+        second connection is ready it closes the first, and a request that is pending there ends
+        its listeners for good. The pause gives that request time to finish.
+        """
+        return (
+            self.session is None
+            and self._http2.user_agent.startswith(b"grpc-python")
+            and self._grpc.may_be_slow
+        )
+
+    async def _answer(
+        self, call: GrpcCall, begun: Payload | bytes, session: NacosSession | None
+    ) -> None:
+        if isinstance(begun, bytes):
+            await asyncio.sleep(nacos_limits.NACOS_PYTHON_PAUSE_MS / 1000.0)
+            response = begun
+        else:
+            # Since the call arrived, the same read may have set the session up, or closed it.
+            session = session or self.session
+            response = await self._grpc.requests.answer(begun, self.address, session)
+        self._respond(call, response)
+        self._answered_s = self._grpc.loop.time()
         self._answering_bytes -= self._answering.pop(call)
         if self._answering:
             self._flush_soon()
@@ -264,17 +298,56 @@ class GrpcConnection(TcpConnection):
         identity = identity_of(self.address, payload.client_ip, app, labels)
         client = listening_client(self._id, self.address, app, identity)
         version = body.text("clientVersion")
-        self.session = NacosSession(self._id, version, client, self._push, self.close)
+        self.session = NacosSession(self._id, version, client, self._notify, self.close)
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()
+        if self.session.is_python:
+            self._grpc.of_python.setdefault(self.address, {})[self] = None
+            if self._grpc.may_be_slow and labels.get("module") == "config":
+                self._settled_s = self._received_s + nacos_limits.NACOS_PYTHON_SETTLED_MS / 1000.0
         # Clients that send an ability table wait for this acknowledgement. Other clients cannot
         # parse it.
         if body.has("abilityTable"):
-            fields = {"abilityTable": _ABILITIES}
-            self._push(self._grpc.subscriptions.new_push("SetupAckRequest", fields).message)
+            if self.session.is_python:
+                self.port.start(self._acknowledge_when_quiet())
+            else:
+                self._acknowledge_setup()
+
+    async def _acknowledge_when_quiet(self) -> None:
+        """Wait for the requests on what may be this client's earlier connection (`_must_pause`)."""
+        grpc = self._grpc
+        until_s = grpc.loop.time() + nacos_limits.NACOS_PYTHON_SETUP_MS_MAX / 1000.0
+        while grpc.loop.time() < until_s and any(
+            each is not self and each.is_busy for each in grpc.of_python.get(self.address, ())
+        ):
+            await asyncio.sleep(_QUIET_S)
+        if self.session is not None:
+            self._acknowledge_setup()
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a request is in progress, or the next of a series may be about to come."""
+        may_follow_up = self._grpc.loop.time() - self._answered_s < _QUIET_S
+        return may_follow_up or bool(self._answering) or self in self._grpc.reads.waiting
+
+    def _acknowledge_setup(self) -> None:
+        fields = {"abilityTable": _ABILITIES}
+        self._push(self._grpc.subscriptions.new_push("SetupAckRequest", fields).message)
 
     # --- sending ---------------------------------------------------------------------------
+
+    def _notify(self, message: bytes) -> None:
+        if self._settled_s and self._grpc.loop.time() < self._settled_s:
+            self.port.start(self._push_when_settled(message))
+        else:
+            self._push(message)
+
+    async def _push_when_settled(self, message: bytes) -> None:
+        """A changed item must not cause a request just as the client switches (`_must_pause`)."""
+        await asyncio.sleep(self._settled_s - self._grpc.loop.time())
+        if self.session is not None:
+            self._push(message)
 
     def _push(self, message: bytes) -> None:
         assert self._stream is not None, "a session is set up on the stream"
