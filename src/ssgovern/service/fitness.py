@@ -62,7 +62,8 @@ class Dismissals:
     def __init__(self, fitness: Fitness, *, twice: bool = False) -> None:
         """With `twice`, a client's immediate retry is not its return, and is due too."""
         self._twice = twice
-        self._retry_until_s: dict[int, float] = {}
+        self._retries: dict[int, tuple[int, float]] = {}
+        """How many immediate retries of a client are due, and until when."""
         self.fitness = fitness
         self._sent_s: dict[int, float] = {}
         """By the hash of a client, whose name may be long; oldest first."""
@@ -79,16 +80,21 @@ class Dismissals:
         now_s, sent_s = fitness.now_s(), self._sent_s.get(key, -math.inf)
         lasted_ms = (sent_s - fitness.since_s) * 1000.0
         pause_ms = min(max(lasted_ms, limits.DISMISSAL_PAUSE_MS_MIN), limits.DISMISSAL_PAUSE_MS_MAX)
+        retries, until_s = self._retries.pop(key, (0, now_s))
+        if now_s >= until_s:
+            retries = 0
         if lasted_ms >= 0.0 and (now_s - sent_s) * 1000.0 < pause_ms:
             if connected_s >= sent_s:
-                return now_s < self._retry_until_s.pop(key, -math.inf)
+                if retries > 1:
+                    self._retries[key] = retries - 1, until_s
+                return retries > 0
         else:
             self._sent_s.pop(key, None)
             self._sent_s[key] = now_s
         if self._twice:
-            self._retry_until_s[key] = now_s + limits.DISMISSAL_RETRY_MS / 1000.0
+            self._retries[key] = retries + 1, now_s + limits.DISMISSAL_RETRY_MS / 1000.0
         if len(self._sent_s) > limits.DISMISSALS_KEPT:
             oldest = next(iter(self._sent_s))
             del self._sent_s[oldest]
-            self._retry_until_s.pop(oldest, None)
+            self._retries.pop(oldest, None)
         return True

@@ -25,6 +25,16 @@ def test_a_client_that_returns_is_sent_away_at_growing_intervals() -> None:
     assert not dismissals.is_due("host", connected_s=1_964)
 
 
+def test_neighbours_that_poll_together_both_have_their_retry_failed() -> None:
+    """Regression: of two Eureka clients on one host, one stayed at the unfit node for a minute."""
+    now_s = 0
+    fitness = Fitness(lambda: now_s)
+    fitness.on_checked("is slow")
+    dismissals, now_s = Dismissals(fitness, twice=True), 5
+    assert [dismissals.is_due("host", since_s) for since_s in (0, 0, 5, 5)] == [True] * 4
+    assert not dismissals.is_due("host", 5)
+
+
 def test_only_lasting_refusals_are_named(caplog: pytest.LogCaptureFixture) -> None:
     """The log names such a client once, and `doctor` until its refusals have ended."""
     now_ms = 0
