@@ -50,7 +50,9 @@ from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.http")
 
-_SWEEP_S = 0.25
+_SWEEP_S, _SWEEP_S_MAX = 0.25, 2.0
+_SWEPT_PER_S = 4_000
+"""Thousands of waiting requests are checked less often, or that would cost a tenth of a core."""
 _HEALTH = b"/healthz/"
 _OK = 200
 """The status that is sent when a request for an event stream has to be rejected. An error status
@@ -180,7 +182,8 @@ class HttpServer:
         due = list(itertools.takewhile(lambda each: each.is_due(now_s), self.room.idle))
         for connection in due:
             self._evict(connection)
-        self._sweeping = loop.call_later(_SWEEP_S, self._sweep, loop)
+        pause_s = min(_SWEEP_S + len(self.room.busy) / _SWEPT_PER_S, _SWEEP_S_MAX)
+        self._sweeping = loop.call_later(pause_s, self._sweep, loop)
 
     # --- called by connections -------------------------------------------------------------
 
