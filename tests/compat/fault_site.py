@@ -88,6 +88,8 @@ class FaultSite:
         self._registry = stack.enter_context(blocking.connect(self.cluster.addresses, timeout=60))
         self._instances: list[blocking.Registration] = []
         self._until_whole()
+        # Readers take a missing item for a fault, so it must exist before they start.
+        self._advance()
         self._repeat(self._advance, _TICK_S)
         self._repeat(self.reports.measure, 0.25)
         self._start_clients()
