@@ -211,4 +211,8 @@ async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
     argv += ["-jar", str(jar.resolve()), f"--server.port={port}", f"--server.address={HOST}"]
     server = ServerProcess(argv, own, {"nacos": port})
     async with _running(Installation(place.directory, [server])) as running:
+        # Nacos opens its gRPC port early, and refuses requests until it has started.
+        async with asyncio.timeout(_WAIT_S_MAX):
+            while "Nacos started successfully" not in server.log.read_text(errors="replace"):
+                await asyncio.sleep(0.5)
         yield running
