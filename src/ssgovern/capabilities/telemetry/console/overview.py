@@ -6,8 +6,10 @@ without any collector is calm without figures.
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -21,7 +23,7 @@ from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
 from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import CallGraph
-from ssgovern.capabilities.telemetry.changes.bodies import SystemChanges
+from ssgovern.capabilities.telemetry.changes.bodies import SystemChange, SystemChanges
 from ssgovern.capabilities.telemetry.console import graph
 from ssgovern.capabilities.telemetry.console.addresses import (
     ALARM_COUNT,
@@ -55,6 +57,7 @@ _NAMESPACES_MAX = 32
 _SERVICES_MAX, _EDGES_MAX = 5_000, 500
 """The most services from an older collector, and the most edges that explain slow services."""
 _CHANGES_RANGE = "6h"
+_VERDICT_LEAD_S = 1.0
 _REFUSED_SHARE, _REFUSED_CALLS_MIN = 0.1, 20
 """The bounds of the alarm `refused` that the manual recommends."""
 
@@ -169,12 +172,17 @@ def _severity(trouble: Trouble) -> tuple[float, float]:
 
 
 async def _changes(visits: Sequence[PageVisit]) -> SystemChanges:
-    lists = [
-        await changes_in(each, each.window(_CHANGES_RANGE), "", _CHANGES_SHOWN) for each in visits
-    ]
-    found = sorted((e for each in lists for e in each.changes), key=lambda each: -each.time_ms)
-    missing = dict.fromkeys(why for each in lists for why in each.missing)
-    return SystemChanges(changes=found[:_CHANGES_SHOWN], missing=list(missing))
+    found: list[SystemChange] = []
+    missing: list[str] = []
+    for visit in visits:
+        window = visit.window(_CHANGES_RANGE)
+        if len(found) == _CHANGES_SHOWN:
+            # Older changes would not be shown, and searching the calls for them is costly.
+            window = window._replace(since_ms=max(window.since_ms, found[-1].time_ms))
+        listed = await changes_in(visit, window, "", _CHANGES_SHOWN)
+        found = sorted([*found, *listed.changes], key=lambda each: -each.time_ms)[:_CHANGES_SHOWN]
+        missing += listed.missing
+    return SystemChanges(changes=found, missing=list(dict.fromkeys(missing)))
 
 
 def _named(namespace: str, service: str) -> str:
@@ -226,9 +234,12 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
     async with TaskGroup() as tasks:
         firing = tasks.create_task(_firing(site, call))
         doubting = tasks.create_task(_are_alarms_partial(site, call))
+        judging = tasks.create_task(_asked(site, call, namespaces, _troubles))
+        # Changes and charts come second, so that they do not delay the verdict on a busy collector.
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.shield(judging), _VERDICT_LEAD_S)
         listing = tasks.create_task(_asked(site, call, namespaces, _changes))
-        # The charts come second, so that they do not delay the verdict on a busy collector.
-        troubles = await _asked(site, call, namespaces, _troubles)
+        troubles = await judging
         traffic = (
             troubles
             if isinstance(troubles, SsGovernError)
