@@ -70,6 +70,8 @@ class Cause(StrEnum):
     """The two nodes have different cluster secrets."""
     STRANGER = "stranger"
     """A node has the data of another cluster."""
+    ID_TAKEN = "id-taken"
+    """A node's id belongs to another data directory."""
     INBOUND = "inbound"
     """The node has dialled this one, but cannot be dialled."""
     OUTBOUND = "outbound"

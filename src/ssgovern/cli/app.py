@@ -145,7 +145,7 @@ class LazyGroup(click.Group):
                 raise
             raise click.ClickException(
                 f"`ss-govern {cmd_name}` needs the package {error.name}:"
-                " pip install 'ss-govern[server]'"
+                " pip install '.[server]' in a checkout"
             ) from error
         assert isinstance(command, click.Command), f"{cmd_name} is not a command"
         if ctx.resilient_parsing:

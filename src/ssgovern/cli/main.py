@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+import os
+import signal
 import sys
 
 from ssgovern.cli.exits import EXIT_USAGE
@@ -10,6 +12,9 @@ from ssgovern.cli.exits import EXIT_USAGE
 
 def main() -> None:
     """Run the command line and exit with its code."""
+    if os.getpid() == 1:
+        # The kernel drops the signals for which a container's first process has no handler.
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     # Imports create no garbage, so the default of 700 would slow every start. A higher threshold
     # would let a command that runs for days, such as the gateway, keep its garbage for hours.
     gc.set_threshold(10_000)
@@ -17,9 +22,10 @@ def main() -> None:
         import click  # noqa: F401
     except ModuleNotFoundError:
         print(
-            "The command line needs two more packages. Get them with:\n"
-            "  pip install 'ss-govern[cli]'      to talk to a server\n"
-            "  pip install 'ss-govern[server]'   to run one as well",
+            "The command line needs two more packages. In a checkout, run:\n"
+            "  pip install '.[cli]'      to talk to a server\n"
+            "  pip install '.[server]'   to run one as well\n"
+            "If you used pipx, uv or a Git URL, repeat that installation with one of these extras.",
             file=sys.stderr,
         )
         sys.exit(EXIT_USAGE)

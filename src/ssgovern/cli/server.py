@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import re
@@ -21,6 +22,7 @@ from ssgovern.model import instance_id
 from ssgovern.node.config import processes
 from ssgovern.node.config.keys import ConfigKey, ServerConfig, config_keys
 from ssgovern.node.config.load import DEFAULT_FILE, load_config
+from ssgovern.runtime.container import check_writable, describe_probe
 
 if TYPE_CHECKING:
     from ssgovern.node.node import NodeReady
@@ -103,16 +105,21 @@ def server(
     **given: Any,
 ) -> int:
     """Run a node until SIGTERM or Ctrl-C."""
-    if config_file is None and Path(DEFAULT_FILE).exists():
+    if config_file is None and os.path.exists(DEFAULT_FILE):
         config_file = Path(DEFAULT_FILE)
     flags = {key.name: given[_variable(key)] for key in config_keys()}
     reread = partial(load_config, config_file, os.environ, flags)
     config = reread()
     source = "" if config_file is None else str(config_file)
     if check:
+        from ssgovern.cli.cluster.stored_id import id_in
+        from ssgovern.node.enrolment import founder_id, with_id
         from ssgovern.node.start_check import check_start
 
-        note = "".join({check_start(each) for each in _nodes_of(config).values()})
+        own = config
+        if config.needs_id:
+            own = with_id(config, id_in(Path(config.data_dir)) or founder_id(config) or 1)
+        note = "".join({check_start(each) for each in _nodes_of(own).values()})
         _show(config, as_json=as_json)
         if note:
             click.echo(note, err=True)
@@ -149,21 +156,28 @@ def run_server(
 ) -> int:
     """Run a node, or a machine's nodes, until SIGTERM or Ctrl-C."""
     from ssgovern.compiled import HOT_PATH
+    from ssgovern.node.enrolment import Enrolment, with_id
     from ssgovern.node.logs import set_up_logs
     from ssgovern.node.server import run
+    from ssgovern.runtime.real import RealRuntime
 
+    check_writable(config.data_dir)
     is_supervised = processes.needs_supervisor(config)
     # The supervisor logs to a subdirectory, because the first node logs to `log.dir` and two
     # processes cannot rotate the same file.
     own_dir = {"dir": str(Path(config.log.dir) / "supervisor")} if is_supervised else {}
     setup = set_up_logs(config.log.model_copy(update=own_dir))
     progress = StartProgressLine(sys.stderr, time.monotonic)
+    _introduce_to_container(config)
+
+    async def first_id() -> int:
+        return await Enrolment(config, RealRuntime(), progress.on_progress).first_id()
 
     def on_ready(nodes: list[NodeReady]) -> None:
         progress.end()
         ready = _summed(nodes)
         if config.log.style != "json":
-            print(banner(config, ready, source, nodes), flush=True)
+            print(banner(with_id(config, ready.identity.node_id), ready, source, nodes), flush=True)
         if config.log.style != "console":
             # Repeat the banner's main facts in the log.
             facts = {
@@ -181,6 +195,8 @@ def run_server(
             from ssgovern.cli.processes.secret import with_secret
             from ssgovern.cli.processes.supervisor import ProcessSupervisor
 
+            if config.needs_id:
+                config = with_id(config, asyncio.run(first_id()))
             _nodes_of(config)  # Validate the configuration before a secret is written to disk.
             with claiming_shared_ports(config):
                 return ProcessSupervisor(
@@ -200,6 +216,23 @@ def run_server(
         progress.end()
         setup.close()
     return EXIT_OK
+
+
+def _introduce_to_container(config: ServerConfig) -> None:
+    if config.http.port:
+        tls = config.tls
+        describe_probe(config.http.hosts[0], config.http.port, "/healthz/live", tls.cert, tls.key)
+    else:
+        describe_probe(config.listen.hosts[0], config.listen.port)
+    for name, section in config.protocols.items():
+        if config.in_container and "host" not in section.model_fields_set:
+            logging.getLogger("ssgovern.node").warning(
+                "nobody outside this container can reach the %s port, because it has"
+                " anonymous_roles. To give those roles to all who reach the container, set"
+                " SS_GOVERN_%s_HOST=0.0.0.0",
+                name,
+                name.upper().replace("-", "_"),
+            )
 
 
 def _summed(nodes: list[NodeReady]) -> NodeReady:

@@ -34,6 +34,7 @@ from ssgovern.controller.state import (
     Record,
 )
 from ssgovern.errors import (
+    Cause,
     FencedError,
     InvalidArgumentError,
     NotFoundError,
@@ -191,6 +192,8 @@ def _check_identity(
             "If the node lost its directory, give it a new id and remove "
             "the old id from the cluster",
             field="node_id",
+            cause=Cause.ID_TAKEN,
+            node=request.node,
         )
     if (
         known is not None
@@ -213,7 +216,8 @@ def _check_identity(
     for other in state.sorted_nodes():
         if other.id != request.node and other.name == request.name:
             raise InvalidArgumentError(
-                f"the name {request.name} is taken by node {other.id} at {other.address}",
+                f"the name {request.name} is taken by node {other.id} at {other.address}. If that"
+                f" node has lost its data, run `ss-govern cluster leave {other.id}`",
                 field="name",
             )
         if other.id != request.node and other.live and other.address == request.address:

@@ -37,6 +37,8 @@ def advise_backups(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     is_scheduled = any(each.settings.get("backup.dir") for each in facts.values())
     if backup_age(facts) == "never" and _interval_ms(facts) and not is_scheduled:
         remedy = "set backup.dir on a node for daily backups, or run `ss-govern backup FILE`."
+        if any(each.settings.get("cluster.peers") for each in facts.values()):
+            remedy += " With the Helm chart, set backups.enabled=true instead."
         yield Finding("backup-none", "advice", "no backup has been recorded", remedy)
 
 

@@ -179,6 +179,8 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
         remedy = (
             "tokens and secrets cross the network unencrypted. Set tls.cert, tls.key and tls.ca."
         )
+        if settings.get("cluster.peers"):
+            remedy += " With the Helm chart, set tls.existingSecret instead; all nodes must stop."
         yield Finding("tls-off", level, "TLS is off", remedy)
     if facts.certificates:
         left_ms = min(each.not_after_ms for each in facts.certificates) - facts.answered_ms
@@ -211,8 +213,10 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
         )
     if settings["access.admin_token_hash"]:
         remedy = (
-            "switch to a token from `ss-govern access tokens create --role admin`, then remove"
-            " access.admin_token_hash from every node, and restart them in turn."
+            "replace it, wherever a program or a file admin.token has it, by a token from"
+            " `ss-govern access tokens create --role admin`. On Kubernetes, that includes the"
+            " Secret, and a collector without collector.tokenSecret must then restart. Only then"
+            " remove access.admin_token_hash from every node, and restart them in turn."
         )
         yield Finding("first-token", "advice", "the first admin token still works", remedy)
     if "admin=*" in settings["sso.roles"].replace(" ", "").replace("\n", ";").split(";"):

@@ -27,6 +27,7 @@ _MAY_DIFFER = (
     *("node.*", "listen.*", "log.*", "storage.*", "data_dir", "processes", "*_file", "*.host"),
     *("*.advertise", "*.ca", "tls.cert", "tls.key", "http.public_url", "telemetry.start"),
     *("telemetry.dir", "telemetry.*_port", "telemetry.*_bytes", "cluster.join"),
+    *("cluster.peers", "in_container"),
     *("backup.dir", "backup.kept", "backup.free_bytes"),
     # These count only when a cluster is founded.
     *("cluster.copies", "cluster.min_in_sync"),

@@ -43,6 +43,7 @@ from ssgovern.model.hosts import parse_address
 from ssgovern.node.access import cluster as access_cluster
 from ssgovern.node.access.audit_log import AuditLog
 from ssgovern.node.access.commands import AccessCommands, Requester
+from ssgovern.node.access.first_users import set_up_users
 from ssgovern.node.access.setup import open_access
 from ssgovern.node.config.keys import ProtocolSection, ServerConfig
 from ssgovern.node.config.topology import Address, is_any
@@ -346,22 +347,9 @@ class Node:
 
     def _open_disk(self, path: str) -> Disk:
         """Open a directory. If it is already open, as when a caller retries, return that `Disk`."""
-        if path in self._disks:
-            return self._disks[path]
-        try:
-            disk = self._runtime.open_disk(path)
-        except BlockingIOError as error:
-            raise ConfigError(
-                f"the data directory {path} is in use by another process: "
-                "stop that node or name another directory with --data-dir"
-            ) from error
-        except OSError as error:
-            raise ConfigError(
-                f"cannot use the data directory {path}: {error.strerror}; "
-                "name another one with --data-dir"
-            ) from error
-        self._disks[path] = disk
-        return disk
+        if path not in self._disks:
+            self._disks[path] = open_directory(self._runtime, path)
+        return self._disks[path]
 
     async def _open(self) -> int:
         """Recover the data directory and assemble the node; return how many entries were found."""
@@ -370,6 +358,8 @@ class Node:
         identity = await load_or_create(
             root, NodeId(config.node.id), self._runtime, clustered=config.is_clustered
         )
+        if not config.is_clustered:
+            await set_up_users(config, self.access, root, self._runtime)
         brought = access_cluster.begin(config, self.access, root, identity)
         snapshot_disk = self._open_disk(f"{config.data_dir}/snapshots")
         recovered = await recover(
@@ -825,6 +815,22 @@ class Node:
         self.host.shards.validate()
         self.registry.sessions.validate()
         self.push.subscriptions.validate()
+
+
+def open_directory(runtime: Runtime, path: str) -> Disk:
+    """Open and lock a folder of the data directory. Raises ConfigError."""
+    try:
+        return runtime.open_disk(path)
+    except BlockingIOError as error:
+        raise ConfigError(
+            f"the data directory {path} is in use by another process: "
+            "stop that node or name another directory with --data-dir"
+        ) from error
+    except OSError as error:
+        raise ConfigError(
+            f"cannot use the data directory {path}: {error.strerror}; "
+            "name another one with --data-dir"
+        ) from error
 
 
 def _ignore(what: object) -> None:

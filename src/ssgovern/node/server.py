@@ -17,6 +17,7 @@ from pathlib import Path
 
 from ssgovern import limits
 from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.enrolment import Enrolment, with_id
 from ssgovern.node.health.redaction import RecentWarnings
 from ssgovern.node.node import Node, NodeReady, OpenPort, OpenProtocols
 from ssgovern.node.shards.recovery import StartProgress
@@ -68,29 +69,38 @@ async def _run_node(
         if on_ready is not None:
             on_ready(what)
 
-    node = Node(
-        config,
-        RealRuntime(failpoints=failpoints),
-        on_progress=on_progress,
-        on_ready=ready,
-        resident_bytes=resident_bytes,
-        clock=precise_s,
-        descriptors_max=descriptors_max,
-        open_http=open_http,
-        serve_protocols=serve_protocols,
-        may_start_processes=True,
-        has_real_sockets=True,
-        is_supervised=lifeline is not None,
-    )
-    warnings = RecentWarnings()
+    runtime, warnings = RealRuntime(failpoints=failpoints), RecentWarnings()
     logging.getLogger().addHandler(warnings)
-    node.process_sources.warnings, node.process_sources.reread = warnings.lines, reread
-    # Suppress the SDK's log messages while the node stops. The node then disconnects its own
-    # cluster client, which is no reason for a warning.
-    logging.getLogger("ssgovern.client").addFilter(lambda _: not node.is_stopping)
+
+    def new_node(own: ServerConfig) -> Node:
+        node = Node(
+            own,
+            runtime,
+            on_progress=on_progress,
+            on_ready=ready,
+            resident_bytes=resident_bytes,
+            clock=precise_s,
+            descriptors_max=descriptors_max,
+            open_http=open_http,
+            serve_protocols=serve_protocols,
+            may_start_processes=True,
+            has_real_sockets=True,
+            is_supervised=lifeline is not None,
+        )
+        node.process_sources.warnings = warnings.lines
+        if reread is not None:
+            node.process_sources.reread = lambda: with_id(reread(), own.node.id)
+        gc.disable()
+        return node
+
+    enrolment = Enrolment(config, runtime, on_progress)
+    # Suppress the SDK's log messages while the node seeks its peers or stops. Failed connections
+    # are then no reason for a warning.
+    logging.getLogger("ssgovern.client").addFilter(
+        lambda _: enrolment.node is not None and not enrolment.node.is_stopping
+    )
     loop = asyncio.get_running_loop()
     signals = 0
-    gc.disable()
 
     def on_signal() -> None:
         nonlocal signals
@@ -98,21 +108,22 @@ async def _run_node(
         if signals > 1:
             log.warning("second signal: stopping at once")
             os._exit(130)
-        node.stop()
+        enrolment.stop()
 
     def on_lifeline(descriptor: int) -> None:
         loop.remove_reader(descriptor)
-        node.stop()
+        enrolment.stop()
 
     if lifeline is not None:
         loop.add_reader(lifeline, on_lifeline, lifeline)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, on_signal)
     try:
-        await node.run()
+        await enrolment.run(new_node)
     except BaseExceptionGroup as failures:
         raise _first(failures) from failures
-    return node.cluster is not None and node.cluster.has_left
+    node = enrolment.node
+    return node is not None and node.cluster is not None and node.cluster.has_left
 
 
 async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenPort:

@@ -122,7 +122,8 @@ async def _check_data(config: ServerConfig) -> bool:
     # Check that an admin is set up, but only on a single node or in a new cluster. An existing
     # cluster keeps its users and tokens in the metadata log, which this check does not read.
     if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
-        check_set_up(config, access)
+        if config.is_clustered or not config.in_container:
+            check_set_up(config, access)
         access_store.founding_access(config.access.founding_file if config.is_clustered else "")
     return False
 

@@ -210,7 +210,7 @@ def test_the_client_comes_from_a_git_url_with_protobuf_alone(
     listed = json.loads(run(*pip, "list", "--format", "json", cwd=tmp_path))
     assert {each["name"] for each in listed} == {"protobuf", "ss-govern"}
     assert "10.0.0.1:8080" in run(commands / "python", "-c", PROGRAM, node.address, cwd=tmp_path)
-    assert "pip install 'ss-govern[cli]'" in run(commands / "ss-govern", cwd=tmp_path, code=2)
+    assert "pip install '.[cli]'" in run(commands / "ss-govern", cwd=tmp_path, code=2)
 
 
 def test_the_source_package_installs_the_command(
@@ -221,4 +221,4 @@ def test_the_source_package_installs_the_command(
     package = released.dist / f"{NAME}.tar.gz"
     command = install(f"{package}[cli]", tmp_path / "cli") / "ss-govern"
     assert "services" in run(command, "status", "--server", node.address, cwd=tmp_path)
-    assert "pip install 'ss-govern[server]'" in run(command, "server", cwd=tmp_path, code=1)
+    assert "pip install '.[server]'" in run(command, "server", cwd=tmp_path, code=1)

@@ -133,7 +133,7 @@ def test_without_click_the_command_asks_for_it() -> None:
         "import sys; sys.modules['click'] = None\nfrom ssgovern.cli.main import main; main()"
     )
     assert done.returncode == 2
-    assert "pip install 'ss-govern[cli]'" in done.stderr
+    assert "pip install '.[cli]'" in done.stderr
     assert "Traceback" not in done.stderr
 
 
@@ -144,7 +144,7 @@ def test_a_missing_package_of_the_node_is_named() -> None:
         "from ssgovern.cli.main import main; main()"
     )
     assert done.returncode == 1
-    assert "needs the package pydantic: pip install 'ss-govern[server]'" in done.stderr
+    assert "needs the package pydantic: pip install '.[server]'" in done.stderr
 
 
 def test_help_imports_nothing_heavy() -> None:

@@ -13,7 +13,8 @@ from cluster_that_answers import FakeCluster
 from google.protobuf.message import Message
 
 from ssgovern.cli.app import app
-from ssgovern.cli.cluster.join import id_in, toml_of, write_new
+from ssgovern.cli.cluster.join import toml_of, write_new
+from ssgovern.cli.cluster.stored_id import id_in
 from ssgovern.errors import ConfigError, InvalidArgumentError, PermissionDeniedError
 from ssgovern.node.config.keys import config_keys
 from ssgovern.node.config.load import load_config

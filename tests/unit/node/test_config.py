@@ -88,6 +88,8 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "http.trusted_proxies": "10.0.0.0/8,10.9.0.1/32",
         "cluster.candidates": "77@127.0.0.1:7420",
         "cluster.join": "127.0.0.1:7421",
+        "cluster.peers": "127.0.0.1:7420",
+        "access.app_password_file": str(tmp_path / "secret"),
         "cluster.secret": "0123456789abcdef",
         "cluster.secret_file": str(tmp_path / "secret"),
         "config.keys": "0f" * 32,
@@ -120,6 +122,10 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
     if key.name.startswith("tls."):
         others = ("tls.cert", "tls.key", "tls.ca")
         clustered = {name: str(special[name]) for name in others if name != key.name}
+    if key.name == "cluster.peers":
+        clustered = {"listen.advertise": "127.0.0.1:7420"}
+    if key.name.startswith("access.app_password"):
+        clustered = {"access.app_user": "nacos"}
     if key.name == "sso.issuer":
         others = ("sso.client_id", "sso.roles", "http.public_url")
         clustered = {name: str(special[name]) for name in others}

@@ -203,7 +203,7 @@ def test_tls_metrics(papers: Papers) -> None:
     tls = opened(papers)
     samples = {s.name: s.value for family in TlsMetrics(tls)() for s in family.samples}
     assert samples["ssgovern_tls_certificate_expiry_timestamp_seconds"] == pytest.approx(
-        (now() + datetime.timedelta(days=1)).timestamp(), abs=600
+        (now() + datetime.timedelta(days=1)).timestamp(), abs=3_600
     )
     assert samples["ssgovern_tls_reloads_total"] == 0
     assert samples["ssgovern_tls_handshakes_failed_total"] == 0

@@ -30,6 +30,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.node.lifecycle import RunContext
+from ssgovern.runtime.container import check_writable
 from ssgovern.runtime.file_reader import in_thread
 from ssgovern.runtime.real import RealDisk
 from ssgovern.storage.backup import BackupWriter, remove_leftovers
@@ -105,6 +106,7 @@ class BackupSchedule:
         interval_s = self._settings.interval_s
         node = await registry.status()
         prefix = f"{node.cluster_id.hex()[:8] or 'single'}-node{self._node_id}-"
+        check_writable(self._settings.dir)
         Path(self._settings.dir).mkdir(mode=0o700, parents=True, exist_ok=True)
         disk = RealDisk(self._settings.dir, shared=True, private=True)
         try:

@@ -34,6 +34,8 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted
+from ssgovern.errors import SsGovernError
+from ssgovern.limits import ZONE_BYTES_MAX
 from ssgovern.model import check_name
 from ssgovern.runtime.tasks import TaskGroup
 
@@ -258,17 +260,50 @@ def scale(service: str, version: str, instances: int, namespace: str | None, **a
 @click.argument("host", callback=_names)
 @_access_options
 def zone(host: str, **access: Any) -> int:
-    """Print the zone of a Kubernetes node. The chart's pods use it.
+    """Print the zone of a Kubernetes node.
 
     \b
     Examples:
       ss-govern kubernetes zone worker-1
     """
-
-    async def run() -> str:
-        async with _opened(**access, timeout_s=_TIMEOUT_S) as api:
-            found = await api.send("GET", f"/api/v1/nodes/{host}")
-            return labels_of(found).get("topology.kubernetes.io/zone", "")
-
-    click.echo(asyncio.run(run()))
+    try:
+        click.echo(asyncio.run(_zone_of(host, **access)))
+    except OldRegistryError as error:
+        return fail(error, as_json=False)
     return EXIT_OK
+
+
+async def _zone_of(host: str, kubeconfig: str | None, context: str | None) -> str:
+    api = KubeApi(find_access(kubeconfig, context), _TIMEOUT_S)
+    try:
+        found = await api.send("GET", f"/api/v1/nodes/{host}")
+    finally:
+        await api.close()
+    return labels_of(found).get("topology.kubernetes.io/zone", "")
+
+
+@kubernetes.command("server")
+@click.argument("host", callback=_names)
+@click.option("--zone", "known", default="", help="The pod's zone, if Kubernetes has told it.")
+@click.option("--look-up-zone", is_flag=True, help="Otherwise, ask the API server for it.")
+@_access_options
+def serve(host: str, known: str, look_up_zone: bool, **access: Any) -> int:
+    """Run `ss-govern server` in the zone of the Kubernetes node HOST, as the chart's pods do.
+
+    A host without a zone counts as one, so that copies go to different hosts where possible.
+
+    \b
+    Examples:
+      ss-govern kubernetes server worker-1 --look-up-zone
+    """
+    from ssgovern.cli.server import server
+
+    if look_up_zone and not known:
+        try:
+            known = asyncio.run(_zone_of(host, **access))
+        except (SsGovernError, OldRegistryError) as error:
+            # The registry must start while the API server is away.
+            click.echo(f"starting without a zone: {error}", err=True)
+    zone_flag = f"--node-zone={known or host[:ZONE_BYTES_MAX]}"
+    with server.make_context("server", [zone_flag]) as context:
+        return int(server.invoke(context))

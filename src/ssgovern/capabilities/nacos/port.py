@@ -38,7 +38,7 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     context.item_followers = followers
     context.service_subscribers = grpc.subscriptions.subscribers
     async with (
-        context.serving_http(settings.host, settings.port, dialect_of(parts)),
+        context.serving_http(settings.host, settings.port, dialect_of(parts, node.config)),
         grpc.serving(settings.host, settings.port + GRPC_PORT_OFFSET),
     ):
         yield

@@ -27,7 +27,7 @@ from ssgovern.runtime.tasks import cancelled
 
 log = logging.getLogger("ssgovern.telemetry")
 
-NOT_INSTALLED = "the collector needs more packages: pip install 'ss-govern[telemetry]'"
+NOT_INSTALLED = "the collector needs more packages: pip install '.[telemetry]' in a checkout"
 
 _PROGRAM = (
     "import os, sys; os.nice(5); sys.path[:] = sys.argv[1:]; "

@@ -162,7 +162,7 @@ async def _no_collector(visit: DoctorVisit) -> Finding:
         is_wanted = is_wanted or "alarm" in [name.kind async for _, name in documents(registry)]
     level: Level = "warning" if is_wanted else "advice"
     problem = "no collector runs, so there is no telemetry and no alarm fires"
-    remedy = 'install `ss-govern[telemetry]`, and set telemetry.start = "always" on one node.'
+    remedy = 'install the extra `telemetry`, and set telemetry.start = "always" on one node.'
     return Finding("collector", level, problem, remedy)
 
 

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 A = TypeVar("A", bound="TelemetryAnswer")
 
 NO_COLLECTOR = (
-    "no telemetry collector is running: install `ss-govern[telemetry]` and restart a single node, "
+    "no telemetry collector is running: install the extra `telemetry` and restart a single node, "
     "or run `ss-govern telemetry`"
 )
 _EVERYTHING = ServiceKey("*", "*", "*")
@@ -122,17 +122,23 @@ class TelemetryService:
         """Return the admitted collectors by id, including those that are down."""
         registry = await cluster_client.registry(COLLECTORS.namespace)
         instances = await registry.get(COLLECTORS.service, stale_ok=True)
-        found = {each.id: _address_of(each) for each in instances if self._is_admitted(each)}
+        found = {}
+        for each in instances:
+            if self._is_admitted(each, each.port):
+                found[each.id] = _address_of(each)
+                mapped = _number(each, "mapped_port")
+                if mapped and self._is_admitted(each, mapped, "mapped_proof"):
+                    found[each.id].mapped_port = mapped
         if self.has_child:
             own = child_id(self.node_id)
             found.setdefault(own, pb.CollectorAddress(id=own, node_id=self.node_id))
         return [found[id_] for id_ in sorted(found)[: limits.TELEMETRY_COLLECTORS_MAX]]
 
-    def _is_admitted(self, instance: Instance) -> bool:
+    def _is_admitted(self, instance: Instance, port: int, proof: str = "proof") -> bool:
         return not self.access.enforced or any(
             hmac.compare_digest(shown.encode(), expected.encode())
-            for expected in self._proofs(instance.id, instance.host, instance.port)
-            for shown in instance.metadata.get("proof", "").split(",")
+            for expected in self._proofs(instance.id, instance.host, port)
+            for shown in instance.metadata.get(proof, "").split(",")
         )
 
     def _proofs(self, id_: str, host: str, port: int) -> list[str]:
@@ -218,8 +224,12 @@ def visible_in(reach: Reach, namespace: str) -> list[str]:
     ]
 
 
+def _number(instance: Instance, key: str) -> int:
+    text = instance.metadata.get(key, "")
+    return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 0
+
+
 def _address_of(instance: Instance) -> pb.CollectorAddress:
-    node = instance.metadata.get("node", "")
     return pb.CollectorAddress(
         id=instance.id,
         host=instance.host,
@@ -227,5 +237,5 @@ def _address_of(instance: Instance) -> pb.CollectorAddress:
         is_available=instance.available,
         is_at_node="at_node" in instance.metadata,
         store=instance.metadata.get("store", ""),
-        node_id=int(node) if node.isascii() and node.isdigit() and len(node) < 10 else 0,
+        node_id=_number(instance, "node"),
     )

@@ -69,6 +69,12 @@ class TelemetrySettings(Section):
         Allowed("a host name or address, without a port"),
         Field(description="host at which senders reach the collector, if not where it listens"),
     ] = ""
+    advertise_port: Annotated[
+        int,
+        Field(
+            ge=0, le=65535, description="port to which a container's http_port is mapped; 0: none"
+        ),
+    ] = 0
     http_port: Annotated[
         int, Field(ge=0, le=65535, description="port for OTLP/HTTP and the SDK; 0: any free one")
     ] = 4318
@@ -97,7 +103,12 @@ class TelemetrySettings(Section):
         int, Field(ge=0, le=1 << 50, description="free disk space that the collector leaves alone")
     ] = 256 << 20
     memory_bytes: Annotated[
-        int, Field(ge=256 << 20, le=1 << 40, description="memory for the collector's databases")
+        int,
+        Field(
+            ge=256 << 20,
+            le=1 << 40,
+            description="memory for its databases; at most half of a container's limit",
+        ),
     ] = 1 << 30
     series: Annotated[
         int,

@@ -20,6 +20,7 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.new_secret import new_secret
 from ssgovern.cli.output import print_json
 from ssgovern.errors import ConfigError
+from ssgovern.runtime.container import check_writable
 
 _HELP = """\b
 Examples:
@@ -39,7 +40,10 @@ stop the node and use --recover to add another admin.
 
 @click.command(epilog=_HELP)
 @click.option(
-    "-d", "--data-dir", type=click.Path(path_type=Path), help="Data directory of a stopped node."
+    "-d",
+    "--data-dir",
+    type=click.Path(path_type=Path, readable=False),
+    help="Data directory of a stopped node.",
 )
 @click.option("--cluster", is_flag=True, help="Print a setting for all nodes of a cluster.")
 @click.option(
@@ -155,19 +159,12 @@ def _write_shared(directory: Path, token: str, admin_token_hash: str) -> tuple[P
 
 
 async def _write(data_dir: Path, user: str, password: str, *, recover: bool) -> str:
-    from ssgovern.controller.access import (
-        AccessChange,
-        AddToken,
-        SetUser,
-        Token,
-        decide_access,
-    )
-    from ssgovern.node.access.passwords import hash_now
+    from ssgovern.node.access.first_users import with_admin
     from ssgovern.node.access.store import load, save
     from ssgovern.node.membership.identity import FILE, read
     from ssgovern.runtime.real import RealRuntime
-    from ssgovern.service.access import new_token
 
+    check_writable(data_dir)
     runtime = RealRuntime()
     try:
         disk = runtime.open_disk(str(data_dir))
@@ -189,17 +186,8 @@ async def _write(data_dir: Path, user: str, password: str, *, recover: bool) -> 
             raise ConfigError(
                 f"access is already set up in {data_dir}; --recover adds another admin"
             )
-        now_ms = runtime.wall_ms()
-        made = new_token(runtime.random_bytes)
-        hashed = hash_now(password)
-        commands = (
-            AddToken(Token(made.id, made.hash, "", ("admin",), "access init", now_ms)),
-            SetUser(user, user not in state.users, hashed, ("admin",), disabled=False),
-        )
-        for command in commands:
-            change = decide_access(state, command, now_ms).change
-            state = state.changed(change or AccessChange())
+        state, token = with_admin(state, user, password, runtime)
         await save(disk, state)
     finally:
         await disk.close()
-    return made.text
+    return token

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import click
 
+from ssgovern.cli.cluster.stored_id import id_in
 from ssgovern.cli.connection import log_for
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.client.connecting.addresses import parse_addresses
@@ -22,8 +23,6 @@ from ssgovern.client.registry import connect
 from ssgovern.errors import ConfigError
 from ssgovern.limits import PROCESS_ID_STEP
 from ssgovern.version import __version__
-
-_IDENTITY_FILE = "node.json"
 
 _JOIN_HELP = """\b
 Examples:
@@ -168,17 +167,6 @@ async def _next_id(seeds: str, timeout_s: float, tls: TlsOption) -> int:
         found = await registry.cluster_status()
     # Choose an id above all earlier ids, because the ids of removed nodes are never reused.
     return max([found.node_id_next, *(1 + node.node_id % PROCESS_ID_STEP for node in found.nodes)])
-
-
-def id_in(data_dir: Path) -> int | None:
-    """Return the node id stored in a data directory, or None."""
-    try:
-        text = (data_dir / _IDENTITY_FILE).read_text(encoding="utf-8")
-        return int(json.loads(text)["node_id"])
-    except FileNotFoundError:
-        return None
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        raise ConfigError(f"cannot read {data_dir / _IDENTITY_FILE}: {error}") from error
 
 
 def toml_of(flags: Mapping[str, str | int | None]) -> str:

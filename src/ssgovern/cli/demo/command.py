@@ -88,7 +88,7 @@ def demo(
     """
     log_for(debug=debug)
     if name == "shop" and not all(map(find_spec, ("httpx", "starlette", "uvicorn"))):
-        raise ConfigError("the shop needs more packages: pip install 'ss-govern[telemetry]'")
+        raise ConfigError("the shop needs more packages: pip install '.[telemetry]' in a checkout")
     empty(data_dir)
     ports = free_ports(port, nodes)
     story: Demonstration

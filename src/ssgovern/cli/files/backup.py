@@ -39,6 +39,7 @@ from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_acc
 from ssgovern.node.offline.backup_settings import as_flags, settings_in, settings_of
 from ssgovern.node.offline.restore import restore_backup
 from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.runtime.container import check_writable
 from ssgovern.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers
 from ssgovern.wire.pb import health_pb2
 
@@ -380,6 +381,7 @@ def restore(
     line = ProgressLine(sys.stderr)
     with Stopped() as stopped:
         found = open_backup(stopped, file)
+        check_writable(data_dir)
         try:
             restored = asyncio.run(
                 restore_backup(

@@ -25,7 +25,8 @@ def hash_now(password: str) -> str:
     return PasswordHasher().hash(password)
 
 
-def _verify(hashed: str, password: str) -> bool:
+def verify_now(hashed: str, password: str) -> bool:
+    """Verify a password, blocking."""
     from argon2 import PasswordHasher
     from argon2.exceptions import InvalidHashError, VerificationError
 
@@ -75,7 +76,7 @@ class Passwords:
             return False
         # Like an unknown user, so that the response time does not reveal who has signed on.
         hashed = "" if hashed.startswith(SIGNED_ON) else hashed
-        return bool(await self._run(_verify, hashed, password))
+        return bool(await self._run(verify_now, hashed, password))
 
     async def _run(self, function: object, *args: str) -> object:
         if len(self._waiting) >= limits.ACCESS_PASSWORDS_WAITING_MAX:

@@ -37,6 +37,8 @@ log = logging.getLogger("ssgovern.controller")
 GROUP = b"metadata"
 """The Raft group's name. It need not be unique: peer links reject nodes of other clusters."""
 
+RAFT_FOLDERS = ("metadata", "metadata-snapshots")
+
 
 def settings_at_founding(
     config: ServerConfig, voters: int, restored: Mapping[str, object]
@@ -139,12 +141,8 @@ class Candidate:
             first = Snapshot()
         else:
             first = Snapshot(config=RaftConfig(voters=voters))
-        storage, found = await RaftStorage.open(
-            open_disk(f"{config.data_dir}/metadata"),
-            open_disk(f"{config.data_dir}/metadata-snapshots"),
-            me.directory_id,
-            first=first,
-        )
+        entries, snapshots = (open_disk(f"{config.data_dir}/{each}") for each in RAFT_FOLDERS)
+        storage, found = await RaftStorage.open(entries, snapshots, me.directory_id, first=first)
         raft = Raft(
             GROUP,
             me.node_id,

@@ -61,10 +61,23 @@ def contradictions(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFaul
     yield from _tls(effective)
     yield from _sso(effective)
     yield from _heartbeats(effective)
-    clustered = [effective.get(name) for name in ("cluster.candidates", "cluster.join")]
-    if any(item is not None and item.value for item in clustered):
+    is_clustered = any(
+        _value(effective, f"cluster.{name}") for name in ("candidates", "join", "peers")
+    )
+    if is_clustered:
         yield from _cluster(effective)
+    if _value(effective, "access.app_user"):
+        if is_clustered or _value(effective, "processes") != 1:
+            problem = "only a single node creates users: run `ss-govern access users add`"
+            yield fault_of("access.app_user", effective["access.app_user"], problem)
+    elif _value(effective, "access.app_password"):
+        problem = "set access.app_user too"
+        yield fault_of("access.app_password", effective["access.app_password"], problem)
     yield from _copies(effective)
+
+
+def _value(effective: Mapping[str, SourcedValue], name: str) -> object:
+    return effective[name].value if name in effective else None
 
 
 def _http(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
@@ -143,7 +156,9 @@ def _cluster(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     if given_candidates and candidates:
         yield from _candidate_list(given_candidates, candidates)
     node = effective.get("node.id")
-    if node and node.is_default:
+    if _value(effective, "cluster.peers"):
+        yield from _peers(effective)
+    elif node and node.is_default:
         problem = "every node of a cluster needs an id of its own: set it, even if it is 1"
         yield fault_of("node.id", node, problem)
     mine = next((c.address for c in candidates if node and c.node_id == node.value), None)
@@ -165,6 +180,18 @@ def _cluster(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
             " cut of several nodes would lose acknowledged writes",
         )
     yield from _secret(effective, candidates)
+
+
+def _peers(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
+    peers = effective["cluster.peers"]
+    if len(parse_seeds(str(peers.value))) not in CANDIDATE_COUNTS:
+        yield fault_of("cluster.peers", peers, "name only the first 1, 3 or 5 nodes, which vote")
+    if _value(effective, "listen.advertise") == "":
+        problem = "set listen.advertise too, by which a node finds itself in this list"
+        yield fault_of("cluster.peers", peers, problem)
+    for name in ("node.id", "cluster.candidates", "cluster.join"):
+        if _value(effective, name) and not effective[name].is_default:
+            yield fault_of(name, effective[name], "remove this key: cluster.peers replaces it")
 
 
 def _candidate_list(
@@ -217,8 +244,8 @@ def _secret(
         problem = "access control requires cluster.secret to authenticate nodes: set that, too"
         yield fault_of("access.admin_token_hash", admin, problem)
     hosts = [candidate.address.host for candidate in candidates]
-    if join := effective.get("cluster.join"):
-        hosts += [seed.host for seed in parse_seeds(str(join.value))]
+    for name in ("cluster.join", "cluster.peers"):
+        hosts += [seed.host for seed in parse_seeds(str(_value(effective, name) or ""))]
     if listen := effective.get("listen.host"):
         hosts += str(listen.value).split(",")
     reached = next((host for host in hosts if not is_loopback(host)), None)
@@ -239,7 +266,7 @@ def _secret(
 def _is_secret(key: str) -> bool:
     # Match loosely, so that the value of a misspelt secret key is hidden too.
     name = key.upper().replace("_", ".")
-    return ("SECRE" in name or "CONFIG.KEY" in name) and "FILE" not in name
+    return any(word in name for word in ("SECRE", "CONFIG.KEY", "PASSW")) and "FILE" not in name
 
 
 def _shown(key: str, value: object) -> str:

@@ -240,6 +240,12 @@ class ClusterConfig(Section):
         Allowed("host:port of nodes of the cluster, separated by commas", several=True),
         Field(description="nodes of a running cluster, for a node that does not vote"),
     ] = ""
+    peers: Annotated[
+        str,
+        AfterValidator(values.seeds),
+        Allowed("host:port of each, separated by commas, in one order on all nodes", several=True),
+        Field(description="the first 1, 3 or 5 nodes, in place of node.id, candidates and join"),
+    ] = ""
     # The secret is excluded from every dump and repr, so that it never appears in logs or on
     # screens.
     secret: Annotated[
@@ -301,6 +307,22 @@ class AccessConfig(Section):
         AfterValidator(values.path_or_nothing),
         Allowed("the path of a file"),
         Field(description="first users, tokens and roles of a new cluster, from `cluster init`"),
+    ] = ""
+    app_user: Annotated[
+        str,
+        Allowed("the name of a user"),
+        Field(description="a user that a single node creates, who may register and read items"),
+    ] = ""
+    app_password: Annotated[
+        str,
+        Allowed("text"),
+        Field(exclude=True, repr=False, description="its password, which is set at every start"),
+    ] = ""
+    app_password_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="file that holds that password, and nothing else"),
     ] = ""
 
 
@@ -495,6 +517,13 @@ class ServerConfig(Section):
             " listens two ports higher",
         ),
     ] = 1
+    in_container: Annotated[
+        bool,
+        Field(
+            description="set by the image: ports listen on listen.host, and a single node creates"
+            " its first admin"
+        ),
+    ] = False
     access: AccessConfig = Field(default_factory=AccessConfig)
     sso: SsoConfig = Field(default_factory=SsoConfig)
     session: SessionConfig = Field(default_factory=SessionConfig)
@@ -528,6 +557,11 @@ class ServerConfig(Section):
     def is_clustered(self) -> bool:
         """Whether this node is configured with peers."""
         return bool(self.cluster.candidates or self.cluster.join)
+
+    @property
+    def needs_id(self) -> bool:
+        """Whether `node.enrolment` has yet to choose this node's id and role."""
+        return bool(self.cluster.peers) and not self.is_clustered
 
     @property
     def candidates(self) -> tuple[CandidateAddress, ...]:

@@ -42,7 +42,7 @@ _CLIENT_VARIABLES = frozenset(
         *("REPORT", "REPORT_INTERVAL", "REPORT_TRACE_SHARE", "REPORT_SAMPLES"),
         *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE", "RUN_PIPE", "MIGRATE_CREDENTIALS"),
         *("ENVOY", "STATE_DIR", "OFFLINE", "SERVICES", "CONSOLE", "RUN_SERVICE", "RUN_PORT"),
-        "RUN_LABELS",
+        *("RUN_LABELS", "PROBE_FILE"),
     )
 )
 """Environment variables that are meant for the command line or the SDK, not for a node.
@@ -109,10 +109,22 @@ def load_config(
     faults.extend(contradictions(effective))
     if faults or config is None:
         raise ConfigFaultsError(tuple(faults))
+    if config.in_container:
+        config = _with_reachable_ports(config)
     if "node.name" not in given and _shares_machine(config):
         named = config.node.model_copy(update={"name": numbered_name(config.node.id)})
         config = config.model_copy(update={"node": named})
     return config
+
+
+def _with_reachable_ports(config: ServerConfig) -> ServerConfig:
+    """Let ports listen where the native port does, unless that would give strangers rights."""
+    opened = {
+        name: section.model_copy(update={"host": config.listen.host})
+        for name, section in config.protocols.items()
+        if "host" not in section.model_fields_set and not section.anonymous_roles
+    }
+    return config.model_copy(update=opened)
 
 
 def _coerced(item: SourcedValue, key: ConfigKey) -> SourcedValue:

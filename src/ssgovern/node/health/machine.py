@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership import identity
+from ssgovern.runtime.container import memory_bytes_max
 from ssgovern.wire.pb import health_pb2
 
 _INODES_MIN = 1_000
@@ -52,15 +53,19 @@ def describe(config: ServerConfig, settings: dict[str, str]) -> health_pb2.Machi
     data = Path(config.data_dir).resolve()
     private = ("tls.key", *(key for key in settings if key.endswith("_file")))
     exposed = [key for key in private if settings[key] and _mode(settings[key]) & stat.S_IROTH]
+    # The image's folders are open to any user id, in a container that no other user enters.
+    if not config.in_container and _is_open_to_all(str(data)):
+        exposed.append("data_dir")
+    is_first_process = config.in_container or os.getpid() == 1
     return health_pb2.MachineFacts(
         host_name=socket.gethostname(),
         platform=f"{platform.system()} {platform.release()} {platform.machine()},"
         f" Python {platform.python_version()}, {os.cpu_count()} cores",
         data_path=str(data),
         file_system=_file_system(data),
-        exposed=[*exposed, *(["data_dir"] if _is_open_to_all(str(data)) else [])],
-        is_supervised=os.getpid() == 1 or any(name in os.environ for name in _SUPERVISORS),
-        memory_bytes_max=_memory_bytes_max(),
+        exposed=exposed,
+        is_supervised=is_first_process or any(name in os.environ for name in _SUPERVISORS),
+        memory_bytes_max=memory_bytes_max(),
     )
 
 
@@ -90,12 +95,6 @@ def _file_system(path: Path) -> str:
         if path.is_relative_to(point) and len(point) >= longest:
             kind, longest = mounted, len(point)
     return kind
-
-
-def _memory_bytes_max() -> int:
-    group = _text("/proc/self/cgroup").rpartition("0::")[2].strip()
-    limit = _text(f"/sys/fs/cgroup{group}/memory.max").strip()
-    return int(limit) if limit.isdigit() else 0
 
 
 def _text(path: str) -> str:

@@ -161,6 +161,14 @@ async def change(disk: Disk, identity: Identity, changed: Identity) -> Identity:
     return changed
 
 
+async def renumber(disk: Disk, identity: Identity, node_id: NodeId) -> Identity:
+    """Give a new node id to a directory that has never belonged to a cluster."""
+    assert not identity.cluster_id, "a member never changes its id"
+    changed = Identity(b"", node_id, identity.node_uuid, clustered=True)
+    await _write(disk, changed)
+    return changed
+
+
 async def _write(disk: Disk, identity: Identity) -> None:
     fields: dict[str, object] = {
         "format": FORMAT,

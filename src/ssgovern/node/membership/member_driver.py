@@ -26,6 +26,7 @@ from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.rows import NOBODY
 from ssgovern.controller.state import FORMAT_VERSION_MAX
 from ssgovern.errors import (
+    Cause,
     DeadlineExceededError,
     FencedError,
     NotControllerError,
@@ -109,6 +110,8 @@ class MemberDriver:
         self.session = 0
         """The number of the current node session, or 0 if there is none."""
         self.lease_until_ms = 0.0
+        self.is_id_taken = False
+        """Whether a peer has said that this node's id is retired, or is another directory's."""
         self.refusal = ""
         """Why the controller rejected the registration; empty if it has not."""
         self._me = me
@@ -271,10 +274,15 @@ class MemberDriver:
                 log.debug("no session yet: %s", error)
             except SsGovernError as error:
                 self._note_refusal(str(error))
+                self._check_id(error)
                 self._maybe_left(error)
                 await asyncio.sleep(limits.NODE_REFUSED_PAUSE_MS / 1000.0)
             else:
                 self._begin_session(granted)
+
+    def _check_id(self, error: SsGovernError) -> None:
+        rejected = error.fields.get("cause"), error.fields.get("node")
+        self.is_id_taken |= "left" in error.fields or rejected == (Cause.ID_TAKEN, str(self._me))
 
     def _note_refusal(self, why: str) -> None:
         if why and why != self.refusal:
@@ -478,6 +486,7 @@ class MemberDriver:
                 found = error
                 hint = _hinted(error)
             except (UnavailableError, PeerRefusedError, UnsupportedVersionError) as error:
+                self._check_id(error)
                 if isinstance(found, UnavailableError):
                     found = error
                 if self._loop.time() >= deadline:

@@ -19,7 +19,7 @@ from ssgovern.controller.log import MetadataEntry
 from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.safety import unavailable
 from ssgovern.controller.state import ClusterState, NodeRow, Record
-from ssgovern.errors import PeerRefusedError
+from ssgovern.errors import Cause, PeerRefusedError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.codec import decode, encode
@@ -93,7 +93,9 @@ class Metadata:
             raise PeerRefusedError(
                 f"node id {hello.node_id} belongs to another data directory{where}: check that "
                 "its disk is mounted, and that no other node has this id. A node that has lost "
-                "its directory permanently needs a new id, and the old one leaves the cluster"
+                "its directory permanently needs a new id, and the old one leaves the cluster",
+                cause=Cause.ID_TAKEN,
+                node=hello.node_id,
             )
 
     # --- replay ----------------------------------------------------------------------------

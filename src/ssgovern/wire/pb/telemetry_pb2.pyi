@@ -207,7 +207,7 @@ class CollectorsResponse(_message.Message):
     def __init__(self, collectors: _Optional[_Iterable[_Union[CollectorAddress, _Mapping]]] = ...) -> None: ...
 
 class CollectorAddress(_message.Message):
-    __slots__ = ("id", "host", "port", "is_available", "is_at_node", "node_id", "store")
+    __slots__ = ("id", "host", "port", "is_available", "is_at_node", "node_id", "store", "mapped_port")
     ID_FIELD_NUMBER: _ClassVar[int]
     HOST_FIELD_NUMBER: _ClassVar[int]
     PORT_FIELD_NUMBER: _ClassVar[int]
@@ -215,6 +215,7 @@ class CollectorAddress(_message.Message):
     IS_AT_NODE_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     STORE_FIELD_NUMBER: _ClassVar[int]
+    MAPPED_PORT_FIELD_NUMBER: _ClassVar[int]
     id: str
     host: str
     port: int
@@ -222,7 +223,8 @@ class CollectorAddress(_message.Message):
     is_at_node: bool
     node_id: int
     store: str
-    def __init__(self, id: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., is_available: _Optional[bool] = ..., is_at_node: _Optional[bool] = ..., node_id: _Optional[int] = ..., store: _Optional[str] = ...) -> None: ...
+    mapped_port: int
+    def __init__(self, id: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., is_available: _Optional[bool] = ..., is_at_node: _Optional[bool] = ..., node_id: _Optional[int] = ..., store: _Optional[str] = ..., mapped_port: _Optional[int] = ...) -> None: ...
 
 class AdmitCollectorRequest(_message.Message):
     __slots__ = ("id", "host", "port")

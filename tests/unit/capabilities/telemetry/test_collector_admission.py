@@ -25,7 +25,7 @@ def test_an_admission_from_before_access_control_is_void() -> None:
         shown: Any = SimpleNamespace(
             id="c", host=request.host, port=port, metadata={"proof": proof}
         )
-        return service._is_admitted(shown)
+        return service._is_admitted(shown, port)
 
     assert is_admitted(after.proof)
     assert not is_admitted(after.proof, port=1)

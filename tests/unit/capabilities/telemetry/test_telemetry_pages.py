@@ -225,7 +225,7 @@ def test_every_page_names_what_is_missing(stores: Stores) -> None:
     none.telemetry.fails = UnavailableError(NO_COLLECTOR)
     for path in (*COUNTED, *RECORDED):
         assert "data of rack-7 is missing" in partial.page(path)
-        assert "ss-govern[telemetry]" in none.page(path)
+        assert ".[telemetry]" in none.page(path)
 
 
 def test_old_data_is_not_shown_as_new(stores: Stores) -> None:

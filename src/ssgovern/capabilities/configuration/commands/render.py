@@ -286,7 +286,7 @@ async def render(
     """Render TEMPLATE to FILE whenever its items or services change, until Ctrl-C."""
     if find_spec("jinja2") is None:
         raise click.ClickException(
-            "templates require the package jinja2: pip install 'ss-govern[server]'"
+            "templates require the package jinja2: pip install '.[server]' in a checkout"
         )
     from ssgovern.capabilities.configuration.commands.templating import load_template
 

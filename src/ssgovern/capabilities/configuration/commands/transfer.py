@@ -220,7 +220,7 @@ async def _in_backup(
         from ssgovern.capabilities.configuration.commands.backup_items import items_in
     except ModuleNotFoundError as error:
         raise click.ClickException(
-            f"--from-backup needs the package {error.name}: pip install 'ss-govern[server]'"
+            f"--from-backup needs the package {error.name}: pip install '.[server]' in a checkout"
         ) from error
 
     def is_wanted(key: ServiceKey) -> bool:

@@ -51,7 +51,7 @@ def yaml_documents(
         yaml = import_module("yaml")
     except ImportError:
         raise InvalidArgumentError(
-            "reading YAML requires a library: pip install 'ss-govern[yaml]'", field="content"
+            "reading YAML requires a library: pip install '.[yaml]' in a checkout", field="content"
         ) from None
     try:
         return _Builder(yaml, text, on_duplicate, bare_keys=bare_keys).documents()

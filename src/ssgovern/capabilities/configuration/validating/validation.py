@@ -153,7 +153,8 @@ def _schemas() -> ModuleType:
         return import_module("ssgovern.capabilities.configuration.validating.schema")
     except ImportError as error:
         raise InvalidArgumentError(
-            f"reading a JSON Schema requires a library ({error}): pip install 'ss-govern[server]'",
+            f"reading a JSON Schema requires a library ({error}):"
+            " pip install '.[server]' in a checkout",
             field="content",
         ) from None
     finally:

@@ -1,6 +1,6 @@
 """The table of HTTP routes, log-in, and the errors of each API version.
 
-Invariant: only the log-in and the health routes work without credentials.
+Invariant: only the log-in, the health routes and the way to the console work without credentials.
 """
 
 from __future__ import annotations
@@ -40,6 +40,8 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.topology import Address, parse_address
 
 _TICKET_S = tickets.LIFE_MS // 1000
 _OPEN_TICKET_S = 60
@@ -108,7 +110,7 @@ _CODES = {
 }
 
 
-def dialect_of(parts: NacosParts) -> Dialect:
+def dialect_of(parts: NacosParts, config: ServerConfig) -> Dialect:
     """Return the routes of one port."""
     router = Router()
     for methods, path, handle in ROUTES:
@@ -121,7 +123,21 @@ def dialect_of(parts: NacosParts) -> Dialect:
     router.add("GET", "/nacos/v1/console/health/readiness", partial(_readiness, parts))
     router.add("GET", "/nacos/v2/console/health/liveness", _liveness_v2)
     router.add("GET", "/nacos/v2/console/health/readiness", partial(_readiness_v2, parts))
+    if config.http.port or config.http.public_url:
+        for path in ("/nacos", "/nacos/index.html"):
+            router.add("GET HEAD", path, partial(_console, config))
     return Dialect(router, _rejection, _body_bytes_max, _is_poll)
+
+
+async def _console(config: ServerConfig, request: Request) -> Response:
+    """Lead a browser from the address of Nacos's console to ours."""
+    if not (url := config.http.public_url):
+        try:
+            host = parse_address(request.headers.get("host", "")).host
+        except ValueError:
+            raise InvalidArgumentError("the Host header is no address", field="host") from None
+        url = f"{'https' if config.tls.cert else 'http'}://{Address(host, config.http.port)}"
+    return Response(302, headers={"location": f"{url}/"})
 
 
 def _is_poll(request: Request) -> bool:

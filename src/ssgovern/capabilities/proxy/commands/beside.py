@@ -117,7 +117,8 @@ class ProgramProxy:
             from ssgovern.capabilities.proxy.agent import beside
         except ModuleNotFoundError as error:
             raise ConfigError(
-                f"--proxy and --xds need the package {error.name}: pip install 'ss-govern[gateway]'"
+                f"--proxy and --xds need the package {error.name}:"
+                " pip install '.[gateway]' in a checkout"
             ) from error
         choice, place, announce = self._choice, self._place, announcer(self._target)
         own = {key: str(place.get(key) or "") for key in ("host", "version", "zone")}

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 from collections.abc import Callable
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from ssgovern.capabilities.proxy.agent.agent import Agent
 from ssgovern.capabilities.proxy.agent.gateway import GatewayLayout
@@ -31,6 +33,7 @@ from ssgovern.cli.run.lifetime import StopSignals, announcer, first
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ConfigError, PermissionDeniedError, SsGovernError
 from ssgovern.model import ServiceKey, check_key
+from ssgovern.runtime.container import describe_probe
 
 _TLS_PORT = 8443
 _ASK_S = 5.0
@@ -130,7 +133,7 @@ def _networks(
 @click.option(
     "--concurrency",
     type=click.IntRange(1, 1024),
-    help="Envoy's worker threads.  [default: one for each core]",
+    help="Envoy's worker threads.  [default: one for each core that it may use]",
 )
 @click.option(
     "--grace",
@@ -190,6 +193,10 @@ async def gateway(
     ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
     labels = {**meta, "zone": zone} if zone else meta
     announce = announcer(target)
+    is_default = click.get_current_context().get_parameter_source("host") is ParameterSource.DEFAULT
+    if is_default and os.environ.get("SS_GOVERN_IN_CONTAINER") == "true":
+        announce("warning: nobody outside this container can reach the gateway: add --host 0.0.0.0")
+    describe_probe(host, min(ports.values()))
     home = directory_for(state_dir, host, min(ports.values()))
     binary = find_envoy(envoy)
     report = ConnectionReport("the gateway keeps serving what it knows", announce)

@@ -11,6 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from ssgovern.errors import ConfigError
+from ssgovern.runtime.container import check_writable
 
 _SOCKET_PATH_BYTES_MAX = 103
 """The limit of macOS; that of Linux is 107."""
@@ -56,6 +57,7 @@ class AgentDirectory:
         """Create the directory, or make it private. Raises ConfigError."""
         if len(os.fsencode(self.admin_socket)) > _SOCKET_PATH_BYTES_MAX:
             raise ConfigError(f"{self.path} is too long for sockets: give a shorter --state-dir")
+        check_writable(self.path if os.access(self.path, os.W_OK) else self.path.parent)
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             if self.path.stat().st_uid != os.geteuid():

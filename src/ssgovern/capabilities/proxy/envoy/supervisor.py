@@ -20,6 +20,7 @@ from ssgovern.capabilities.proxy.envoy.binary import EnvoyBinary
 from ssgovern.capabilities.proxy.envoy.bootstrap import envoy_bootstrap
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory, try_lock
 from ssgovern.errors import ConfigError, UnavailableError
+from ssgovern.runtime.container import cores_max
 
 _POLL_S = 0.1
 _RESTART_PAUSE_MAX_S = 5.0
@@ -50,6 +51,8 @@ class EnvoySupervisor:
         self._service = service
         self._announce = announce
         self._options = ["--log-level", log_level]
+        # `--cpuset-threads` ignores a container's CPU quota.
+        concurrency = concurrency or min(cores_max(), os.cpu_count() or 1)
         self._options += (
             ["--concurrency", str(concurrency)] if concurrency else ["--cpuset-threads"]
         )

@@ -126,6 +126,10 @@ class CollectorApp:
     async def _answer(
         self, method: str, path: str, headers: Mapping[str, str], receive: Receive, sender: str
     ) -> Response:
+        if path == "/healthz/ready":
+            if self._membership.is_ready:
+                return text_response("ready")
+            return text_response("the nodes have not admitted this collector: see its log", 503)
         if method != "POST" or not (path in _SIGNALS or path in self._queries):
             raise NotFoundError(_PATHS)
         if is_of_browser(headers):

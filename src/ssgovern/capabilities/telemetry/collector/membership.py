@@ -19,7 +19,13 @@ from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
 from ssgovern.client.registry import Registry
-from ssgovern.errors import ConfigError, SsGovernError, UnauthenticatedError, UnavailableError
+from ssgovern.errors import (
+    ConfigError,
+    PermissionDeniedError,
+    SsGovernError,
+    UnauthenticatedError,
+    UnavailableError,
+)
 from ssgovern.model import Reach
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import telemetry_pb2 as pb
@@ -51,6 +57,8 @@ class CollectorMembership:
         self.registry = registry
         self._client = registry.capability("telemetry")
         self.own = pb.CollectorAddress()
+        self.is_ready = False
+        """Whether this collector is registered, and was not rejected when a node last answered."""
         self._metadata: Mapping[str, str] = {}
         self._is_ephemeral = True
         self._admission: pb.AdmitCollectorResponse | None = None
@@ -72,8 +80,7 @@ class CollectorMembership:
         if access control is off.
         """
         self.own = own
-        request = pb.AdmitCollectorRequest(id=own.id, host=own.host, port=own.port)
-        found = await self._client.ask("admit", request, pb.AdmitCollectorResponse, repeatable=True)
+        found = await self._ask_admission(own.port)
         if needs_access_control and not found.is_access_controlled:
             raise ConfigError(
                 f"other machines can reach {needs_access_control}, and the nodes have no access "
@@ -83,6 +90,10 @@ class CollectorMembership:
         self._admission = found
         return found.is_access_controlled
 
+    async def _ask_admission(self, port: int) -> pb.AdmitCollectorResponse:
+        request = pb.AdmitCollectorRequest(id=self.own.id, host=self.own.host, port=port)
+        return await self._client.ask("admit", request, pb.AdmitCollectorResponse, repeatable=True)
+
     async def register(self, metadata: Mapping[str, str], *, ephemeral: bool) -> None:
         """Register this collector as an instance. The cluster must have admitted it first.
 
@@ -91,15 +102,20 @@ class CollectorMembership:
         """
         self._metadata, self._is_ephemeral = metadata, ephemeral
         proof = self._admitted().proof
+        proofs = {"proof": proof}
+        if port := self.own.mapped_port:
+            # Senders will send their tokens to this port too, so it needs a proof of its own.
+            mapped = await self._ask_admission(port)
+            proofs |= {"mapped_port": str(port), "mapped_proof": mapped.proof}
         await self.registry.register(
             COLLECTORS.service,
             host=self.own.host,
             port=self.own.port,
             instance_id=self.own.id,
             ephemeral=ephemeral,
-            metadata={**metadata, "proof": proof},
+            metadata={**metadata, **proofs},
         )
-        self._registered_proof = proof
+        self._registered_proof, self.is_ready = proof, True
 
     async def run(self) -> None:
         """Ask the cluster regularly to admit this collector again, until cancelled.
@@ -112,8 +128,10 @@ class CollectorMembership:
             try:
                 if await self.admit(self.own) and self._admitted().proof != self._registered_proof:
                     await self.register(self._metadata, ephemeral=self._is_ephemeral)
-                last_failure = ""
+                last_failure, self.is_ready = "", True
             except SsGovernError as error:
+                if isinstance(error, UnauthenticatedError | PermissionDeniedError):
+                    self.is_ready = False
                 if isinstance(error, UnauthenticatedError):
                     # Access control was turned on, and this collector has no valid token.
                     self._admission = None

@@ -45,6 +45,7 @@ from ssgovern.model.hosts import is_any, is_loopback
 from ssgovern.node.server import resident_bytes
 from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.container import check_writable, memory_bytes_max
 from ssgovern.runtime.tasks import TaskGroup, cancelled
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.version import __version__
@@ -57,6 +58,7 @@ _LOCK_TRIES, _LOCK_PAUSE_S = 100, 0.1
 release it.
 """
 _STORES_DESCRIPTORS = 1_024
+_MEMORY_BYTES_MIN = 256 << 20
 _QUERY_THREADS = 2
 
 
@@ -131,7 +133,11 @@ class Collector:
         settings, loop = self._plan.settings, asyncio.get_running_loop()
         directory = await self._lock()
         stack.callback(directory.close)
-        counts = CountStore(directory.path, settings.memory_bytes // 2, settings.series)
+        memory_bytes = settings.memory_bytes
+        if 0 < (allowed_bytes := memory_bytes_max()) < 2 * memory_bytes:
+            memory_bytes = max(allowed_bytes // 2, _MEMORY_BYTES_MIN)
+            log.info("the memory limit leaves %d MiB for the databases", memory_bytes >> 20)
+        counts = CountStore(directory.path, memory_bytes // 2, settings.series)
         records: RecordStore
         if settings.victorialogs_url:
             self._shared = RemoteSystem(
@@ -139,7 +145,7 @@ class Collector:
             )
             records = VictoriaRecords(self._shared, self._runtime.wall_ms)
         else:
-            records = DuckRecords(directory.path / "records", settings.memory_bytes // 2)
+            records = DuckRecords(directory.path / "records", memory_bytes // 2)
         forwarder = None
         if settings.forward_url:
             receiver = RemoteSystem(settings.forward_url, settings.forward_headers_file)
@@ -168,6 +174,7 @@ class Collector:
 
     async def _lock(self) -> CollectorDirectory:
         path = Path(self._plan.settings.dir)
+        check_writable(path)
         for _ in range(_LOCK_TRIES if self._plan.node_id else 1):
             try:
                 return CollectorDirectory(path, self._runtime.random_bytes)
@@ -264,7 +271,9 @@ class Collector:
         id_ = child_id(plan.node_id) if plan.node_id else own_id
         store = "" if self._shared is None else store_id(self._shared, host)
         await membership.admit(
-            CollectorAddress(id=id_, host=host, port=port, store=store),
+            CollectorAddress(
+                id=id_, host=host, port=port, store=store, mapped_port=plan.settings.advertise_port
+            ),
             needs_access_control="" if plan.insecure else reached,
         )
         metadata = {"grpc_port": str(self._grpc_port)}

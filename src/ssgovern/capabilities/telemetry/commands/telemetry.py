@@ -18,6 +18,7 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import print_facts
 from ssgovern.errors import ConfigError
+from ssgovern.runtime.container import describe_probe
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.telemetry.answers import CollectorState
@@ -36,6 +37,7 @@ node does. With access control, its token needs the role telemetry-collector.
 _KEYS = {
     "telemetry.host": "Address to listen on.  [default: 127.0.0.1]",
     "telemetry.advertise": "Host at which senders reach the collector, if not where it listens.",
+    "telemetry.advertise_port": "Port of the host to which a container's --http-port is mapped.",
     "telemetry.http_port": "Port for OTLP/HTTP and the SDK.  [default: 4318]",
     "telemetry.grpc_port": "Port for OTLP/gRPC.  [default: 4317]",
     "telemetry.skywalking_port": "Port for SkyWalking's agents, usually 11800.  [default: off]",
@@ -45,7 +47,7 @@ _KEYS = {
     "telemetry.disk_bytes": "Size above which the oldest data is deleted.  [default: 4 GiB]",
     "telemetry.free_bytes": "Free disk space to leave alone.  [default: 256 MiB]",
     "telemetry.memory_bytes": "Memory for its databases.  [default: 1 GiB]",
-    "telemetry.metrics_series": "Most series of applications' metrics.  [default: 100000]",
+    "telemetry.metrics_series": "Most series of applications' metrics.  [default: 250000]",
     "telemetry.metrics_disk_bytes": "Further disk space for those.  [default: 2 GiB]",
     "telemetry.receivers_file": "TOML file that defines where the messages of alarms go.",
     "telemetry.victorialogs_url": "Keep spans and logs in this VictoriaLogs.",
@@ -145,6 +147,8 @@ async def _collect(
     )
     if config.tls.ca and not config.tls.cert:
         raise ConfigError("nodes with TLS need collectors with TLS: give --tls-cert and --tls-key")
+    own = config.tls.cert, config.tls.key
+    describe_probe(settings.host.split(",")[0], settings.http_port, "/healthz/ready", *own)
     tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
     registry = connect(
         server,

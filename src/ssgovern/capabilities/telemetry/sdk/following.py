@@ -35,6 +35,7 @@ from ssgovern.model.topics import Usage
 _logger = logging.getLogger("ssgovern.reporter")
 
 _ASK_S = 10.0
+_CONNECT_S = 2.0
 _REFRESH_S_MIN, _REFRESH_S_MAX = 0.5, 30.0
 _REOPEN_S = 60.0
 
@@ -88,10 +89,23 @@ class CollectorFinder:
             host = each.host
             if each.is_at_node:
                 [(host, _)] = parse_addresses(registry.connection.address)
-            trust = None if client.tls is None else client.tls.trust(host, each.port)
-            endpoint = CollectorEndpoint(each.id, host, each.port, trust, client.credential.token)
+            # Programs in other containers reach only the collector's own port.
+            is_mapped = each.mapped_port and await _accepts(host, each.mapped_port)
+            port = each.mapped_port if is_mapped else each.port
+            trust = None if client.tls is None else client.tls.trust(host, port)
+            endpoint = CollectorEndpoint(each.id, host, port, trust, client.credential.token)
             (up if each.is_available else down).append(endpoint)
         self.endpoints, self.down = tuple(up), tuple(down)
+
+
+async def _accepts(host: str, port: int) -> bool:
+    connecting = asyncio.get_running_loop().create_connection(asyncio.Protocol, host, port)
+    try:
+        transport, _ = await asyncio.wait_for(connecting, _CONNECT_S)
+    except (OSError, OverflowError):
+        return False
+    transport.close()
+    return True
 
 
 class SettingsFeed:

@@ -24,6 +24,7 @@ from ssgovern.errors import (
     StorageFailedError,
     UnavailableError,
 )
+from ssgovern.runtime.container import cores_max
 
 Connection = duckdb.DuckDBPyConnection
 Row = tuple[Any, ...]
@@ -46,7 +47,7 @@ class Database:
         self._prepare = prepare
         self._config: dict[str, Any] = {
             "memory_limit": f"{memory_bytes}B",
-            "threads": min(2, _cores()),
+            "threads": min(2, _cores(), cores_max() or 2),
             "temp_directory": "",
             "autoinstall_known_extensions": False,
             "autoload_known_extensions": False,

@@ -10,6 +10,7 @@ import datetime
 import ipaddress
 import json
 import os
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -21,6 +22,7 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.errors import ConfigError
 from ssgovern.limits import PROCESS_ID_STEP
 from ssgovern.model.hosts import Address, is_any, is_loopback, parse_address
+from ssgovern.runtime.container import check_writable
 
 if TYPE_CHECKING:
     from ssgovern.cli.cluster.init.folders import Folder, PlannedNode, Shared
@@ -36,7 +38,7 @@ _PORTS = {
     "spring-config": 8888,
     "skywalking": 11800,
 }
-_OPERATOR, _GATEWAY = "operator", "gateway"
+_OPERATOR, _GATEWAY, _KUBERNETES = "operator", "gateway", "kubernetes"
 _NODES, _CHOICES = "nodes", "cluster.json"
 
 _HELP = """\b
@@ -45,12 +47,23 @@ Examples:
   ss-govern cluster init a.example b.example c.example --collector --gateway --ports nacos,dns
   ss-govern cluster init 10.0.0.4 --add                 one more node, later
   ss-govern cluster init 10.0.1.1 10.0.1.2 10.0.1.3 --out new --keys-from cluster/operator
+  ss-govern cluster init --kubernetes prod --ports nacos    for the Helm chart
 \b
 An ADDRESS is the HOST or HOST:PORT at which clients and the other nodes reach a node. Its console
 is one port higher. The first three nodes vote; of fewer, only the first. TLS, access control and
 the encryption of secret items are on. Copy each folder to its machine, and run its install.sh
 (systemd) or start.sh (foreground). The folder `operator` stays with you.
 """
+_CHART_STEPS = """\
+To be notified when a node fails, name a receiver in {folder}/receivers.toml.
+Then install the cluster, from a checkout and with your own image:
+  kubectl apply -k {folder}
+  helm install {release} deploy/helm/ss-govern -n {namespace} -f {folder}/values.yaml \\
+      --set image.repository=REGISTRY/ss-govern
+"""
+_CREDENTIALS = """\
+The console's user is admin, and its password is in {operator}/admin.password.
+Browsers and clients must trust {operator}/ca.pem. Back up {operator}."""
 _REBUILT = """\
 {operator} has the cluster's secrets, a NEW CA and a new admin token. To make them valid:
 1. Replace ca.pem on every node, gateway and client by {operator}/ca.pem, which holds both CAs.
@@ -118,6 +131,18 @@ _REBUILT = """\
     help="Write only the folder `operator` of a running cluster, if it is lost. DIR is a copy of a"
     " node's /etc/ss-govern. Repeat the cluster's addresses, --ports and --names.",
 )
+@click.option(
+    "--kubernetes",
+    metavar="NAMESPACE[/RELEASE]",
+    help="Instead of addresses: write the Secrets and values of the Helm chart. The release is"
+    " called ss-govern by default.",
+)
+@click.option(
+    "--compose",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Instead of addresses: fill the shared volume of three-nodes.yaml, unless that is done.",
+)
 @click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def init(
     addresses: tuple[str, ...],
@@ -133,17 +158,32 @@ def init(
     first_id: int | None,
     keys_from: Path | None,
     rebuild_from: Path | None,
+    kubernetes: str | None,
+    compose: Path | None,
     debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
     """Write the files of a secure cluster: a folder for each node, and one for you."""
     try:
-        from ssgovern.cli.cluster.init import folders
+        from ssgovern.cli.cluster.init import containers, folders
     except ModuleNotFoundError as error:
         raise click.ClickException(
-            f"this command needs the package {error.name}: pip install 'ss-govern[server]'"
+            f"this command needs the package {error.name}: pip install '.[server]' in a checkout"
         ) from error
 
     given = _addresses(addresses)
+    if (kubernetes or compose) and (given or zones or add or (compose and (kubernetes or ports))):
+        raise click.UsageError(
+            "--kubernetes or --compose takes no addresses, --zones or --add, and --compose takes no"
+            " --ports: set those in the chart's values, or in the compose file"
+        )
+    if kubernetes:
+        given, collector = containers.pod_addresses(*_release(kubernetes)), True
+    elif compose:
+        if os.path.exists(compose / "cluster.toml"):
+            click.echo(f"{compose} is set up already.")
+            return EXIT_OK
+        check_writable(compose)
+        given = list(containers.COMPOSE_NODES)
     if not given and (collector or not (add and gateway)):
         raise click.UsageError("name the nodes' addresses, such as 10.0.0.1 10.0.0.2 10.0.0.3")
     if zones and len(_listed(zones)) != len(given):
@@ -165,6 +205,9 @@ def init(
             hint = "--keys-from needs the folder `operator` that `cluster init` wrote"
             operator, old, _ = _read_operator(keys_from, hint, gateway=gateway)
             token_id = old.first_token_id
+            if kubernetes:
+                hint = "put a token with that role there, from `ss-govern access tokens create`"
+                operator |= _read(keys_from, hint, "collector.token", "gateway.token")
         elif rebuild_from:
             hint = "--rebuild-from needs a copy of a node's /etc/ss-govern"
             operator, token_id = folders.rebuilt_files(
@@ -191,19 +234,31 @@ def init(
     made = {
         f"node-{node.id}": folders.node_folder(node, nodes, candidates, shared, operator, now)
         for node in new
-        if not rebuild_from
+        if not (rebuild_from or kubernetes or compose)
     }
-    if gateway:
+    if kubernetes and not rebuild_from:
+        made[_KUBERNETES] = containers.chart_folder(
+            *_release(kubernetes), shared, operator, now, has_gateway=gateway
+        )
+    elif gateway:
         made[_GATEWAY] = folders.gateway_folder(nodes, operator)
     if not add:
         made[_OPERATOR] = operator | {
             "env": folders.operator_settings(out.absolute() / _OPERATOR, nodes),
             _CHOICES: json.dumps(shared._asdict(), indent=2).encode(),
         }
-    _write(out, made, new, is_added=add)
+    volume = {compose: containers.compose_folder(shared, operator, now)} if compose else {}
+    _write(out, made, volume, new, is_added=add)
     if rebuild_from:
         line = folders.first_token_hash(operator, shared)
         click.echo(_REBUILT.format(operator=out / _OPERATOR, line=line))
+        return EXIT_OK
+    if kubernetes:
+        namespace, release = _release(kubernetes)
+        folder = shlex.quote(str(out / _KUBERNETES))
+        click.echo(_CHART_STEPS.format(folder=folder, namespace=namespace, release=release))
+    if kubernetes or compose:
+        click.echo(_CREDENTIALS.format(operator=out / _OPERATOR))
         return EXIT_OK
     _print_steps(out, new, shared, gateway_port=folders.GATEWAY_PORT if gateway else 0, add=add)
     if keys_from:
@@ -234,6 +289,17 @@ def _addresses(texts: Sequence[str]) -> list[Address]:
             raise click.UsageError(f"{text} is taken: each node needs its port and the next one")
         found.append(address)
     return found
+
+
+def _release(text: str) -> tuple[str, str]:
+    """Return the namespace and the name of a Helm release."""
+    match = re.fullmatch(r"([a-z0-9][-a-z0-9]{0,62})(?:/([a-z][-a-z0-9]{0,41}))?", text)
+    if match is None:
+        raise click.UsageError(
+            "--kubernetes: expected NAMESPACE or NAMESPACE/RELEASE, in small letters, digits and"
+            " hyphens"
+        )
+    return match[1], match[2] or "ss-govern"
 
 
 def _ports(text: str, **networks: str) -> dict[str, int]:
@@ -272,7 +338,7 @@ def _check_together(nodes: Sequence[PlannedNode], shared: Shared) -> None:
 
 def _read(folder: Path, hint: str, *needed: str) -> Folder:
     """Read the needed files, and those that only a rebuilt folder lacks."""
-    optional = ("gateway.token", "admin.password", "founding.access")
+    optional = ("gateway.token", "collector.token", "admin.password", "founding.access")
     try:
         names = (*needed, *(name for name in optional if (folder / name).exists()))
         return {name: (folder / name).read_bytes() for name in names}
@@ -298,18 +364,26 @@ def _read_operator(
 
 
 def _write(
-    out: Path, made: Mapping[str, Folder], new: Sequence[PlannedNode], *, is_added: bool
+    out: Path,
+    made: Mapping[str, Folder],
+    volumes: Mapping[Path, Folder],
+    new: Sequence[PlannedNode],
+    *,
+    is_added: bool,
 ) -> None:
+    check_writable(out)
     if taken := [out / name for name in made if os.path.lexists(out / name)]:
         how = "move it away" if is_added else "pass --add to add nodes, or choose another --out"
         raise ConfigError(f"{taken[0]} exists, and nothing was written: {how}")
     try:
         out.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for name, folder in made.items():
-            (out / name).mkdir(mode=0o700)
+        for place, folder in (
+            {out / name: each for name, each in made.items()} | {**volumes}
+        ).items():
+            place.mkdir(mode=0o700, exist_ok=place in volumes)
             # The command is often run in a checkout, from which secrets must not be committed.
             for file, content in {**folder, ".gitignore": b"*\n"}.items():
-                path = out / name / file
+                path = place / file
                 path.touch(0o700 if file.endswith(".sh") else 0o600, exist_ok=False)
                 path.write_bytes(content)
         with (out / _OPERATOR / _NODES).open("a", encoding="utf-8") as listed:

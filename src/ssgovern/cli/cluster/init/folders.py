@@ -40,6 +40,7 @@ SHARED = ("ca.pem", "cluster.secret", "config.keys")
 """The operator's files that every node has too."""
 GATEWAY_PORT = 8080
 _OTLP_PORTS = {"telemetry.http_port": 4318, "telemetry.grpc_port": 4317}
+_SCRIPTS = ("install.sh", "start.sh")
 _PORT_STEP = 10
 _KEY_BYTES = 32
 _GATEWAY_ROLE = Role(
@@ -75,18 +76,22 @@ class PlannedNode(NamedTuple):
 def founding_files(now: datetime.datetime) -> tuple[Folder, str]:
     """Generate a new cluster's credentials; return the operator's files and the token's id."""
     ca = make_ca(f"ss-govern CA {secrets.token_hex(4)}", now)
-    admin, gateway = new_token(secrets.token_bytes), new_token(secrets.token_bytes)
+    admin, gateway, collector = (new_token(secrets.token_bytes) for _ in range(3))
     password, now_ms = secrets.token_urlsafe(15), int(now.timestamp() * 1000)
-    roles = (_GATEWAY_ROLE.name,)
+    narrow = ((gateway, "gateway", "gateways"), (collector, "telemetry-collector", "collectors"))
     access = AccessChange(
         users=(User("admin", hash_now(password), (ADMIN,)),),
-        tokens=(Token(gateway.id, gateway.hash, "", roles, "cluster init: gateways", now_ms),),
+        tokens=tuple(
+            Token(token.id, token.hash, "", (role,), f"cluster init: {users}", now_ms)
+            for token, role, users in narrow
+        ),
         roles=(_GATEWAY_ROLE,),
     )
     lines = {
         "admin.token": admin.text,
         "admin.password": password,
         "gateway.token": gateway.text,
+        "collector.token": collector.text,
         "cluster.secret": new_secret(),
         "config.keys": secrets.token_hex(_KEY_BYTES),
     }
@@ -141,14 +146,9 @@ def node_folder(
         "listen.advertise": str(node.address),
         "http.host": listen,
         "http.port": node.address.port + 1,
-        "cluster.secret_file": "./cluster.secret",
-        "access.admin_token_hash": first_token_hash(operator, shared),
-        "tls.cert": "./node.pem",
-        "tls.key": "./node.key",
-        "tls.ca": "./ca.pem",
-        "config.keys_file": "./config.keys",
+        **shared_settings(".", shared, operator),
+        **tls_settings("."),
         "telemetry.start": "always" if node.has_collector else "never",
-        "telemetry.receivers_file": "./receivers.toml",
         # A few copies survive the loss of a disk; one on every node of a large cluster is waste.
         "backup.dir": "./backups" if node in candidates else None,
     }
@@ -171,24 +171,47 @@ def node_folder(
     if "dns" in shared.ports:
         # An answer over UDP must come from the address that was asked.
         settings["dns.host"] = host if _is_ip(host) else listen
+    head = "# `ss-govern server --help` lists all keys.\n"
+    return {
+        **folder,
+        "ss-govern.toml": (head + toml_of(settings)).encode(),
+        **certificate(f"node-{node.id}", [host], shared, operator, now),
+        **packaged("ss-govern.service", "receivers.toml", *_SCRIPTS),
+    }
+
+
+def shared_settings(folder: str, shared: Shared, operator: Folder) -> dict[str, str | None]:
+    """Return the settings of every node, on a machine or in a container. `folder` has its files."""
+    settings = {
+        "cluster.secret_file": f"{folder}/cluster.secret",
+        "access.admin_token_hash": first_token_hash(operator, shared),
+        "config.keys_file": f"{folder}/config.keys",
+        "telemetry.receivers_file": f"{folder}/receivers.toml",
+    }
+    if "dns" in shared.ports:
         settings["dns.anonymous_roles"] = "reader"
     if "seata" in shared.ports:
         settings["seata.allowed_networks"] = shared.seata_networks
         settings["seata.anonymous_roles"] = "transactions-client"
     if "sentinel" in shared.ports:
         settings["sentinel.allowed_networks"] = shared.sentinel_networks
+    return settings
 
+
+def tls_settings(folder: str) -> dict[str, str]:
+    """Return the settings that name the files of `certificate`, and the CA."""
+    files = {"tls.cert": "node.pem", "tls.key": "node.key", "tls.ca": "ca.pem"}
+    return {key: f"{folder}/{name}" for key, name in files.items()}
+
+
+def certificate(
+    name: str, hosts: Sequence[str], shared: Shared, operator: Folder, now: datetime.datetime
+) -> Folder:
+    """Issue a node's certificate, and return its two files."""
     ca = CertifiedKey(operator["ca.pem"], operator["ca.key"])
-    names = list(dict.fromkeys((host, *shared.names, "localhost", "127.0.0.1")))
-    own = issue(ca, f"node-{node.id}", names, now, server=True)
-    head = "# `ss-govern server --help` lists all keys.\n"
-    return {
-        **folder,
-        "ss-govern.toml": (head + toml_of(settings)).encode(),
-        "node.pem": own.cert,
-        "node.key": own.key,
-        **_packaged("ss-govern.service", "receivers.toml"),
-    }
+    names = list(dict.fromkeys((*hosts, *shared.names, "localhost", "127.0.0.1")))
+    own = issue(ca, name, names, now, server=True)
+    return {"node.pem": own.cert, "node.key": own.key}
 
 
 def gateway_folder(nodes: Sequence[PlannedNode], operator: Folder) -> Folder:
@@ -206,7 +229,7 @@ SS_GOVERN_STATE_DIR="./data"
     return {
         **{name: operator[name] for name in ("ca.pem", "gateway.token")},
         "gateway.env": settings.encode(),
-        **_packaged("ss-govern-gateway.service"),
+        **packaged("ss-govern-gateway.service", *_SCRIPTS),
     }
 
 
@@ -235,6 +258,7 @@ def _any_host(nodes: Sequence[PlannedNode]) -> str:
     return "::" if any(":" in node.address.host for node in nodes) else "0.0.0.0"
 
 
-def _packaged(*names: str) -> Folder:
+def packaged(*names: str) -> Folder:
+    """Return files that are the same for every cluster."""
     files = resources.files(__package__) / "files"
-    return {name: (files / name).read_bytes() for name in (*names, "install.sh", "start.sh")}
+    return {name: (files / name).read_bytes() for name in names}
