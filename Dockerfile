@@ -24,16 +24,22 @@ RUN WHEEL_PLATFORM="linux_$(uname -m)" \
     /opt/ss-govern/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps dist/*.whl
 
 FROM python:${PYTHON}-slim
-# Volumes that are empty take over the owner of these directories.
-RUN useradd --uid 10001 --home-dir /var/lib/ss-govern --shell /usr/sbin/nologin ss-govern && \
-    install -d -m 700 -o ss-govern -g ss-govern /var/lib/ss-govern /etc/ss-govern
+# Empty volumes take over the mode of these folders, so any user id may write to them.
+RUN apt-get update && apt-get install -y --no-install-recommends tini && \
+    rm -rf /var/lib/apt/lists/* && \
+    useradd --uid 10001 --home-dir /var/lib/ss-govern --shell /usr/sbin/nologin ss-govern && \
+    install -d -m 1777 -o ss-govern -g ss-govern \
+        /var/lib/ss-govern /var/lib/ss-govern-backups /etc/ss-govern
 COPY --from=build /opt/ss-govern /opt/ss-govern
 COPY deploy/healthcheck.py /opt/ss-govern/healthcheck.py
 
-# From outside a container only what listens on all addresses is reached. Such a node does not
-# start until somebody is set up who may use it.
+# From outside a container only what listens on all addresses is reached. Such a node requires
+# access control, and creates its first admin if it has none.
 ENV PATH=/opt/ss-govern/bin:$PATH \
     PYTHONDONTWRITEBYTECODE=1 \
+    HOME=/var/lib/ss-govern \
+    SS_GOVERN_IN_CONTAINER=true \
+    SS_GOVERN_PROBE_FILE=/dev/shm/ss-govern-probe.json \
     SS_GOVERN_DATA_DIR=/var/lib/ss-govern \
     SS_GOVERN_LISTEN_HOST=0.0.0.0 \
     SS_GOVERN_HTTP_HOST=0.0.0.0
@@ -43,5 +49,6 @@ VOLUME /var/lib/ss-govern
 EXPOSE 7420 7421 4317 4318
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
     CMD ["python", "/opt/ss-govern/healthcheck.py"]
-ENTRYPOINT ["ss-govern"]
+# As the first process, Python would miss a SIGTERM while it starts.
+ENTRYPOINT ["tini", "-s", "--", "ss-govern"]
 CMD ["server"]

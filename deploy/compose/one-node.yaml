@@ -1,6 +1,6 @@
-# One node, reachable only from this machine. Create the first admin, then start it:
-#   docker compose -f deploy/compose/one-node.yaml run --rm node access init --data-dir /var/lib/ss-govern
+# One node, reachable only from this machine. Start it, and read the first admin's credentials:
 #   docker compose -f deploy/compose/one-node.yaml up -d
+#   docker compose -f deploy/compose/one-node.yaml exec node cat admin.password admin.token
 name: ss-govern
 services:
   node:
@@ -10,7 +10,7 @@ services:
     restart: unless-stopped
     # The node takes up to 30 s to hand over and to close its log.
     stop_grace_period: 60s
-    # The SDK sends telemetry to 4318 at its node's address.
+    # If you map 4318 to another number, name that in SS_GOVERN_TELEMETRY_ADVERTISE_PORT.
     ports: ["127.0.0.1:7420:7420", "127.0.0.1:7421:7421", "127.0.0.1:4317:4317", "127.0.0.1:4318:4318"]
     # For SkyWalking's agents, add "127.0.0.1:11800:11800" above, and uncomment this line.
     # environment: {SS_GOVERN_TELEMETRY_SKYWALKING_PORT: "11800"}

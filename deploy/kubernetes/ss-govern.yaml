@@ -16,12 +16,14 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  # Not the name that older releases used: their pods may restart during an upgrade, and lack the
-  # variables of this script.
+  # Only the pods of an earlier release mount it.
   name: ss-govern-start
 data:
   start.sh: |
     #!/bin/sh
+    # Only pods from the chart of version 0.5 or earlier run this script, if they restart before an
+    # upgrade has replaced them.
+    #
     # The first three pods are the candidates (nodes 1 to 3) and found the cluster together. Any
     # other pod, or a candidate that lost its volume, joins with the next free id and stores that id
     # on its volume.
@@ -48,6 +50,10 @@ data:
     export SS_GOVERN_NODE_NAME="$HOSTNAME"
     SS_GOVERN_LISTEN_ADVERTISE=$(address "$ordinal")
     export SS_GOVERN_LISTEN_ADVERTISE
+    if ss-govern server --help | grep -q -- --cluster-peers; then
+        # The image is newer than the pod, so the node chooses its id by itself.
+        exec ss-govern server --config /etc/ss-govern/cluster.toml --cluster-peers "$SS_GOVERN_SERVER"
+    fi
     if is_founder; then
         export SS_GOVERN_NODE_ID=$((ordinal + 1))
         export SS_GOVERN_CLUSTER_CANDIDATES="1@$(address 0),2@$(address 1),3@$(address 2)"
@@ -170,17 +176,24 @@ spec:
             - {name: grpc-otlp, containerPort: 4317}
             - {name: http-otlp, containerPort: 4318}
           readinessProbe:
-            tcpSocket: {port: http-otlp}
+            httpGet: {path: /healthz/ready, port: http-otlp, scheme: HTTP}
+            timeoutSeconds: 5
             periodSeconds: 5
           volumeMounts:
             - {name: data, mountPath: /var/lib/ss-govern}
             - {name: shared, mountPath: /etc/ss-govern, readOnly: true}
       volumes:
         - name: shared
-          secret:
-            secretName: "ss-govern"
+          projected:
             defaultMode: 288
-            items: [{key: admin.token, path: token}]
+            sources:
+              - secret:
+                  name: "ss-govern"
+                  items: [{key: admin.token, path: token}]
+              - secret:
+                  name: "ss-govern"
+                  optional: true
+                  items: [{key: receivers.toml, path: receivers.toml}]
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -207,8 +220,6 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: ss-govern
-      annotations:
-        checksum/start: 5ee9d3a3c3290702751dbfd03e3629111128292dff63457f645cf1db951dcf6f
     spec:
       # On SIGTERM a node hands its shards over, but stays a member of the cluster.
       terminationGracePeriodSeconds: 60
@@ -244,7 +255,7 @@ spec:
               weight: 100
       containers:
         - name: node
-          command: [sh, /etc/ss-govern-start/start.sh]
+          args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE)]
           image: "ss-govern:0.5.1.dev0"
           resources:
             requests:
@@ -265,12 +276,18 @@ spec:
               value: ss-govern-nodes.$(POD_NAMESPACE).svc
             - name: POD_HOST
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            # For `kubectl exec`, and for pods that join.
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SS_GOVERN_CONFIG, value: /etc/ss-govern/cluster.toml}
+            - {name: SS_GOVERN_NODE_NAME, value: $(POD_NAME)}
+            - {name: SS_GOVERN_LISTEN_ADVERTISE, value: "$(POD_NAME).$(POD_DOMAIN):7420"}
+            - {name: SS_GOVERN_CLUSTER_PEERS, value: $(SS_GOVERN_SERVER)}
+            # Only for `kubectl exec`.
             - {name: SS_GOVERN_TOKEN_FILE, value: /etc/ss-govern/admin.token}
           ports:
             - {name: http, containerPort: 7421, protocol: TCP}
             - {name: native, containerPort: 7420, protocol: TCP}
-          # A node that waits for its peers counts as live.
+          # A founder that waits for its peers counts as live.
           livenessProbe:
             httpGet: {path: /healthz/live, port: http, scheme: HTTP}
             initialDelaySeconds: 15
@@ -285,13 +302,10 @@ spec:
             timeoutSeconds: 5
           volumeMounts:
             - {name: data, mountPath: /var/lib/ss-govern}
-            - {name: start, mountPath: /etc/ss-govern-start, readOnly: true}
             - {name: shared, mountPath: /etc/ss-govern, readOnly: true}
       volumes:
         - name: shared
           secret: {secretName: "ss-govern", defaultMode: 288}
-        - name: start
-          configMap: {name: ss-govern-start}
   volumeClaimTemplates:
     - metadata:
         name: data

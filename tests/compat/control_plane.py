@@ -27,7 +27,7 @@ ZONES = {f"host-{number}": zone for number, zone in enumerate("aaabbc")}
 WAIT_S = 400.0
 _CONTROLLERS = (
     "deployment,replicaset,statefulset,endpointslice,serviceaccount,disruption,garbagecollector,"
-    "persistentvolume-binder"
+    "persistentvolume-binder,pvc-protection"
 )
 
 
@@ -78,7 +78,7 @@ class ControlPlane:
             labels = {"kubernetes.io/hostname": host, "topology.kubernetes.io/zone": zone}
             status = {"capacity": room, "conditions": [{"type": "Ready", "status": "True"}]}
             self.post("/api/v1/nodes", host, labels, status=status)
-        for number in range(30):
+        for number in range(70):
             volume = {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"]}
             spec = {**volume, "hostPath": {"path": "/unused"}}
             self.post("/api/v1/persistentvolumes", f"volume-{number}", spec=spec)

@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,13 +18,14 @@ import pytest
 from control_plane import BIN, CHART, IMAGE, WAIT_S, ZONES, ControlPlane, control_plane, render
 from support.forked import run_forked
 from support.hosts import Hosts
-from support.pods import MANIFEST, ROOT, Pods, files_in, manifests
+from support.pods import MANIFEST, ROOT, Pods, documented, files_in, manifests
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(900)
 
+INSTALL = f"helm install ss-govern {CHART} --set {IMAGE}"
 UPGRADE = f"helm upgrade ss-govern {CHART} --reset-then-reuse-values"
-RELEASES = {"0.2.0": "7efdc27b", "0.3.0": "d7168382"}
+RELEASES = {"0.2.0": "7efdc27b", "0.3.0": "d7168382", "0.5.0": "c3fb523f"}
 EVERYTHING = (
     "tls.existingSecret=ss-govern-tls",
     "protocols.nacos=8848,protocols.eureka=8761,protocols.consul=8500",
@@ -38,19 +40,6 @@ EVERYTHING = (
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
     with control_plane(tmp_path_factory.mktemp("plane")) as started:
         yield started
-
-
-def documented(word: str) -> str:
-    """Return the manual's line that has a word. Both languages must agree on it."""
-    found = {
-        line
-        for page in ("kubernetes.md", "kubernetes.zh-CN.md")
-        for block in (ROOT / "docs" / page).read_text("utf-8").split("```")[1::2]
-        for line in block.replace("\\\n", "").splitlines()
-        if word in line
-    }
-    (line,) = found
-    return line
 
 
 def uids(objects: dict[str, Any]) -> set[str]:
@@ -90,7 +79,7 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
     """Nodes are spread, restart only for a change, and are not deleted while they are members."""
     here = plane.namespace("chart")
     here.run("kubectl create secret generic ss-govern --from-literal=cluster.toml=one")
-    assert "ss-govern.chart.svc:7420" in here.run(documented("helm install ss-govern deploy"))
+    assert "ss-govern.chart.svc:7420" in here.run(INSTALL)
     pods = here.roll_out(3)
     zones = [each["metadata"]["labels"]["topology.kubernetes.io/zone"] for each in pods.values()]
     assert sorted(zones) == ["a", "b", "c"]
@@ -120,10 +109,60 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
     assert len(plane.items(f"{here.core}/persistentvolumeclaims")) == 6
 
 
+def test_the_manual_installs_and_restores(plane: ControlPlane, tmp_path: Path) -> None:
+    """The files of `cluster init` are accepted, and a restore keeps the backups' volumes."""
+    here = plane.namespace("prod")
+    assert not run_forked(*documented("cluster init").split()[1:], f"--out={tmp_path}").returncode
+    for word in ("kubectl apply -k", "helm install ss-govern deploy"):
+        here.run(documented(word).replace("cluster/", f"{tmp_path}/"))
+    here.roll_out(3)
+    assert "the port 30848" in here.run(f"{UPGRADE} --set service.type=NodePort")
+    ports = plane.items(f"{here.core}/services")["ss-govern"]["spec"]["ports"]
+    assert [it["nodePort"] for it in ports if "nacos" in it["name"]] == [30848, 31848]
+
+    claims = partial(plane.items, f"{here.core}/persistentvolumeclaims")
+    before = uids(claims())
+    here.run(documented("kubectl delete statefulset") + " --wait=false")
+    here.settle(
+        lambda: "ss-govern" not in plane.items("/apis/apps/v1/namespaces/prod/statefulsets")
+    )
+    here.run(documented("delete pvc data-ss-govern-0"))
+    for word, has_server in (("maintenance=true", False), ("maintenance=false", True)):
+        here.run(documented(word))
+        (container,) = here.roll_out(3)["ss-govern-0"]["spec"]["containers"]
+        assert ("args" in container) == has_server
+    assert (len(before), len(before & uids(claims()))) == (7, 4)
+
+
+def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_path: Path) -> None:
+    """Its values need no change, and Helm prints the steps that a second volume needs."""
+    here = plane.namespace("old-chart")
+
+    def is_replaced(name: str, uid: str) -> bool:
+        pods = here.pods("ss-govern")
+        return name in pods and uid not in uids(pods) and "podIP" in pods[name]["status"]
+
+    if here.attempt(f"git archive c3fb523f deploy/helm | tar -x -C {tmp_path}").returncode:
+        pytest.skip("the repository's history is missing")
+    here.run(INSTALL.replace(str(ROOT), str(tmp_path)))
+    here.roll_out(3)
+    here.run(UPGRADE)
+    here.roll_out(3)
+    assert "ss-govern-start" in plane.items(f"{here.core}/configmaps")
+    with_backups = f"{UPGRADE} --set backups.enabled=true"
+    here.run(here.attempt(with_backups).stderr.split("leaves the pods running: ")[1])
+    here.run(with_backups)
+    for name, old in sorted(here.pods("ss-govern").items()):
+        here.run(f"kubectl delete pod {name} --wait=false")
+        here.settle(lambda name=name, old=old: is_replaced(name, old["metadata"]["uid"]))
+    for pod in here.roll_out(3).values():
+        assert "backups" in [each["name"] for each in pod["spec"]["volumes"]]
+
+
 def test_an_upgrade_keeps_the_nodes_connected(plane: ControlPlane) -> None:
     """TLS and the domain change only while no node is ready, and Helm prints the way there."""
     here = plane.namespace("switch")
-    here.run(documented("helm install ss-govern deploy") + ",collector.enabled=false")
+    here.run(INSTALL + ",collector.enabled=false")
     notes = here.run(f"{UPGRADE} --set tls.existingSecret=tls,external.domain=sg.example")
     assert "No node is ready" in notes
     here.run(notes.strip().splitlines()[-1] + " --wait=false")
@@ -266,16 +305,19 @@ def test_the_pods_run_with_tls_and_tokens(tmp_path: Path, *, has_ipv6: bool) -> 
         wait_until(lambda: inner in admin(seata), pods.logs, WAIT_S)
 
         admin("ss-govern access tokens create --role admin")
-        admin(documented("roles set gateway").partition(" -- ")[2])
+        grants = "--grant 'default */* read,config-read' --grant 'default default/gateway register'"
+        admin(f"ss-govern access roles set gateway {grants}")
         for name, role in (("collector", "telemetry-collector"), ("gateway", "gateway")):
-            secrets[name] = {"token": admin(f"ss-govern access tokens create --role {role}")}
+            secrets[name] = {
+                "token": admin(f"ss-govern access tokens create --role {role}").encode()
+            }
         pods.start(collector, gateway)
         entry = {"match": {"path": "/hello"}, "answer": {"body": "hello"}, "https-only": True}
         rules = json.dumps({"kind": "entry", "service": "gateway", "rules": [entry]})
         admin("cat > shop.yaml; ss-govern rules apply shop.yaml", rules)
         wait_until(lambda: pods.is_ready(collector) and pods.is_ready(gateway), pods.logs, WAIT_S)
 
-        trust = ssl.create_default_context(cadata=tls["ca.pem"])
+        trust = ssl.create_default_context(cadata=tls["ca.pem"].decode())
         with hosts.on(1), httpx.Client(verify=trust, trust_env=False, timeout=30) as http:
             url, host = f"://{hosts.address(5)}/hello", {"host": "shop.example"}
             wait_until(lambda: http.get(f"http{url}").status_code == 308, pods.logs, WAIT_S)

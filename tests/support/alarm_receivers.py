@@ -26,9 +26,9 @@ class ReceivedPost(NamedTuple):
 class MockReceiver(socketserver.ThreadingTCPServer):
     """Records what it receives. `answers` are used up first; status 0 closes without an answer."""
 
-    def __init__(self, handler: Any, tls: ssl.SSLContext | None) -> None:
-        super().__init__(("127.0.0.1", 0), handler)
-        self.address = f"127.0.0.1:{self.server_address[1]}"
+    def __init__(self, handler: Any, tls: ssl.SSLContext | None, host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), handler)
+        self.address = f"{host}:{self.server_address[1]}"
         self.tls = tls
         if tls is not None and handler is HookHandler:
             self.socket = tls.wrap_socket(self.socket, server_side=True)

@@ -10,7 +10,7 @@ image:
   tag: ""
   pullSecrets: []
 
-# The Secret with the files of `ss-govern access init --cluster --write`. The nodes find all of its
+# The nodes' Secret, from `ss-govern cluster init --kubernetes`. The nodes find all of its
 # files in /etc/ss-govern.
 existingSecret: ss-govern
 
@@ -36,6 +36,16 @@ storage:
   size: 10Gi
   className: ""
 
+# Daily backups, on a second volume of each node. The values from `cluster init` turn them on.
+backups:
+  enabled: false
+  storage:
+    size: 10Gi
+    className: ""
+
+# true starts the nodes' pods without their server, for `ss-govern restore` or `fsck`.
+maintenance: false
+
 # The ports for clients of other registries; 0 is off. The usual ones are in the comments.
 protocols:
   nacos: 0 # 8848
@@ -52,6 +62,9 @@ settings: {}
 
 service:
   type: ClusterIP
+  # Fixed node ports by name, such as {http: 30421}. With the type NodePort, nacos is 30848 by
+  # default. Its gRPC port is always 1000 higher.
+  nodePorts: {}
   annotations: {}
 
 # For SDKs outside Kubernetes. With a domain, each node and collector gets a Service of its own, and
@@ -85,7 +98,7 @@ extraVolumeMounts: []
 collector:
   enabled: true
   replicas: 1
-  # A Secret whose key `token` has the role telemetry-collector. Default: the initial admin token.
+  # A Secret whose key `token` has the role telemetry-collector. Default: the nodes' admin.token.
   tokenSecret: ""
   # Keys of [telemetry], such as {records_hours: 24}. Keep disk_bytes below the volume's size.
   # {skywalking_port: 11800} also opens that port for SkyWalking's agents.

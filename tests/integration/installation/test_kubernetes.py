@@ -70,7 +70,7 @@ def test_a_cluster_of_pods(pods: Pods) -> None:
     until_well(pods, {**three, 4: "ss-govern-3"})
 
     pods.exec(POD[0], "ss-govern", "cluster", "leave", "ss-govern-3", "--wait")
-    assert pods.ended(POD[3]) == 0
+    assert pods.containers[POD[3]].ended() == 0
     until_well(pods, three)
 
     # A candidate that lost its volume is a new node, which replaces the old one.
@@ -78,7 +78,7 @@ def test_a_cluster_of_pods(pods: Pods) -> None:
     pods.lose_volume(POD[1])
     pods.start(POD[1])
     pods.exec(POD[0], "ss-govern", "cluster", "leave", "2", "--wait")
-    wait_until(lambda: pods.is_ready(POD[1]), pods.log(POD[1]).read_text, WAIT_S)
+    wait_until(lambda: pods.is_ready(POD[1]), pods.logs, WAIT_S)
     pods.exec(POD[0], "ss-govern", "cluster", "candidates", "add", "ss-govern-1")
     until_well(pods, {1: "ss-govern-0", 3: "ss-govern-2", 5: "ss-govern-1"})
     # The other nodes' configuration still names the old node.

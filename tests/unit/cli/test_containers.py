@@ -1,6 +1,6 @@
 """The image, Compose files and manifests match the command, its settings and each other.
 
-No container runs here; `tests/integration/installation/test_kubernetes.py` runs the pods' commands.
+No container runs here; `make test-image` does that.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.cli.app import LazyGroup, app
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.load import load_config
+from ssgovern.node.enrolment import founder_id, with_id
+from ssgovern.runtime.container import cores_max, describe_probe, memory_bytes_max
 
 ROOT = Path(__file__).parents[3]
 DOCKERFILE = ROOT / "Dockerfile"
@@ -85,7 +87,8 @@ def configured(service: dict[str, Any], shared: Path | None) -> ServerConfig:
     if shared is not None:
         assert Path(said["SS_GOVERN_CONFIG"]) == Path("/etc/ss-govern/cluster.toml")
         assert Path(said["SS_GOVERN_TOKEN_FILE"]) == Path("/etc/ss-govern/admin.token")
-    return load_config(shared and shared / "cluster.toml", {**image_variables(), **said}, {})
+    config = load_config(shared and shared / "cluster.toml", {**image_variables(), **said}, {})
+    return with_id(config, founder_id(config)) if config.needs_id else config
 
 
 # --- the image -------------------------------------------------------------------------------
@@ -120,7 +123,7 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     """The image runs as non-root with a valid command, valid settings and the node's ports."""
     found = dict(instructions())
     entry, command = yaml.safe_load(found["ENTRYPOINT"]), yaml.safe_load(found["CMD"])
-    assert entry == ["ss-govern"]
+    assert entry == ["tini", "-s", "--", "ss-govern"]
     parse(*command)
     config = configured({}, None)
     assert set(map(int, found["EXPOSE"].split())) == ports_of(config)
@@ -128,7 +131,7 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     assert found["USER"] == "10001:10001"
 
 
-def test_the_health_check_ignores_a_proxy() -> None:
+def test_the_health_check_ignores_a_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The check asks the node itself and reports its answer, whatever `http_proxy` says."""
 
     class Node(BaseHTTPRequestHandler):
@@ -140,8 +143,10 @@ def test_the_health_check_ignores_a_proxy() -> None:
     with HTTPServer(("127.0.0.1", 0), Node) as node, socket.socket() as closed:
         node.timeout = 60
         closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("SS_GOVERN_PROBE_FILE", str(tmp_path / "probe"))
+        describe_probe("0.0.0.0", node.server_port, "/healthz/live")
         environment = {
-            "SS_GOVERN_HTTP_PORT": str(node.server_port),
+            **os.environ,
             "http_proxy": f"http://127.0.0.1:{closed.getsockname()[1]}",
         }
         codes = []
@@ -153,6 +158,49 @@ def test_the_health_check_ignores_a_proxy() -> None:
     assert (codes, statuses) == ([0, 1], [])
 
 
+@pytest.mark.parametrize(
+    ("settings", "host"),
+    [
+        ({}, "0.0.0.0"),
+        ({"listen.host": "10.0.0.1"}, "10.0.0.1"),
+        ({"eureka.host": "127.0.0.1"}, "127.0.0.1"),
+        ({"eureka.anonymous_roles": "reader"}, "127.0.0.1"),
+        ({"in_container": "false"}, "127.0.0.1"),
+    ],
+)
+def test_a_port_of_the_image_is_reachable(settings: dict[str, str], host: str) -> None:
+    """It follows the native port, unless it has a host, or would give rights to strangers."""
+    config = load_config(None, image_variables(), {"eureka.port": "8761", **settings})
+    assert config.protocols["eureka"].host == host
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "limits"),
+    [
+        ("0::/", {"cpu.max": "150000 100000", "memory.max": "4096"}, (2, 4096)),
+        ("0::/a", {"a/cpu.max": "max 100000", "a/memory.max": "max"}, (0, 0)),
+        ("4:memory:/docker/1", {"memory/memory.limit_in_bytes": "4096"}, (0, 4096)),
+        ("3:cpu,cpuacct:/", {"cpu/cpu.cfs_quota_us": "50", "cpu/cpu.cfs_period_us": "100"}, (1, 0)),
+        ("3:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100"}, (0, 0)),
+    ],
+)
+def test_limits_are_read(
+    tmp_path: Path, groups: str, files: dict[str, str], limits: tuple[int, int]
+) -> None:
+    """Both versions of cgroups are understood, with and without a limit."""
+    tree = {"proc/self/cgroup": groups} | {f"sys/fs/cgroup/{k}": v for k, v in files.items()}
+    for name, text in tree.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert (cores_max(tmp_path), memory_bytes_max(tmp_path)) == limits
+
+
+def test_no_message_names_a_public_index() -> None:
+    """A stranger could publish a package with our name there."""
+    sources = (each for kind in ("py", "html", "sh") for each in (ROOT / "src").rglob(f"*.{kind}"))
+    assert not [each for each in sources if b"ss-govern[" in each.read_bytes()]
+
+
 # --- Compose ---------------------------------------------------------------------------------
 
 
@@ -161,7 +209,7 @@ def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path)
     """Every node has a valid configuration, and all of its ports are published."""
     published, listening, volumes = set(), set(), set()
     for name, service in services(file).items():
-        volumes |= {each.partition(":")[0] for each in service.get("volumes", ())}
+        volumes |= {e.partition(":")[0] for e in service.get("volumes", ()) if isinstance(e, str)}
         assert (file.parent / service["build"] / "Dockerfile").exists()
         for port in service.get("ports", ()):
             host, outside, inside = port.split(":")

@@ -1,4 +1,7 @@
 #!/bin/sh
+# Only pods from the chart of version 0.5 or earlier run this script, if they restart before an
+# upgrade has replaced them.
+#
 # The first three pods are the candidates (nodes 1 to 3) and found the cluster together. Any
 # other pod, or a candidate that lost its volume, joins with the next free id and stores that id
 # on its volume.
@@ -25,6 +28,10 @@ export SS_GOVERN_NODE_ZONE="${POD_ZONE:-$POD_HOST}"
 export SS_GOVERN_NODE_NAME="$HOSTNAME"
 SS_GOVERN_LISTEN_ADVERTISE=$(address "$ordinal")
 export SS_GOVERN_LISTEN_ADVERTISE
+if ss-govern server --help | grep -q -- --cluster-peers; then
+    # The image is newer than the pod, so the node chooses its id by itself.
+    exec ss-govern server --config /etc/ss-govern/cluster.toml --cluster-peers "$SS_GOVERN_SERVER"
+fi
 if is_founder; then
     export SS_GOVERN_NODE_ID=$((ordinal + 1))
     export SS_GOVERN_CLUSTER_CANDIDATES="1@$(address 0),2@$(address 1),3@$(address 2)"

@@ -144,17 +144,35 @@ env:
     items: [{key: {{ last . }}, path: token}]
 {{- end }}
 
+{{/* A claim's template. Takes its name, and the values of its storage. */}}
 {{- define "ss-govern.claim" -}}
-volumeClaimTemplates:
-  - metadata:
-      name: data
-    spec:
-      accessModes: [ReadWriteOnce]
-      {{- with .className }}
-      storageClassName: {{ quote . }}
-      {{- end }}
-      resources:
-        requests: {storage: {{ .size }}}
+- metadata:
+    name: {{ first . }}
+  spec:
+    accessModes: [ReadWriteOnce]
+    {{- with (last .).className }}
+    storageClassName: {{ quote . }}
+    {{- end }}
+    resources:
+      requests: {storage: {{ (last .).size }}}
+{{- end }}
+
+{{/*
+The fixed node ports as JSON, by name. Nacos's clients add 1000 to the port that they are given.
+An installed Service keeps its Nacos port, because HTTP clients may be using it.
+*/}}
+{{- define "ss-govern.nodePorts" -}}
+{{- $fixed := deepCopy (.Values.service.nodePorts | default dict) }}
+{{- if and (eq .Values.service.type "NodePort") .Values.protocols.nacos (not $fixed.nacos) }}
+{{- $_ := set $fixed "nacos" 30848 }}
+{{- range lookup "v1" "Service" .Release.Namespace (include "ss-govern.name" .) | dig "spec" "ports" list }}
+{{- if and (eq .name "nacos") .nodePort }}
+{{- $_ := set $fixed "nacos" (le (int .nodePort) 31767 | ternary .nodePort 0) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- with $fixed.nacos }}{{ $_ := set $fixed "nacos-grpc" (add . 1000) }}{{ end }}
+{{- toJson $fixed }}
 {{- end }}
 
 {{/* The nodes' ports as JSON: name to [number, protocol]. */}}

@@ -14,9 +14,17 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- range $port, $_ := .Values.service.nodePorts }}
+{{- if or (eq $port "nacos-grpc") (not (hasKey (include "ss-govern.ports" $ | fromJson) $port)) }}
+{{- fail (printf "remove service.nodePorts.%s: name native, http or a protocol that is on. Nacos's gRPC port follows by itself" $port) }}
+{{- end }}
+{{- end }}
 
 {{- /* An upgrade that forgets its values must not cut the nodes off from each other. */}}
 {{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if and $present (eq (len $present.spec.volumeClaimTemplates | lt 1) (not (.Values.backups).enabled)) }}
+{{- fail (printf "Kubernetes cannot change the volumes of a StatefulSet. Keep backups.enabled as it was, or take three steps. Run the command below, repeat this upgrade, and then delete the nodes' pods one at a time, from number 0 upwards and each only when all are ready. This command leaves the pods running: kubectl -n %s delete statefulset %s --cascade=orphan" .Release.Namespace $name) }}
+{{- end }}
 {{- if dig "status" "readyReplicas" 0 $present }}
 {{- $node := first $present.spec.template.spec.containers }}
 {{- $hasTls := eq (dig "readinessProbe" "httpGet" "scheme" "" $node) "HTTPS" }}

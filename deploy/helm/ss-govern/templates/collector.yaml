@@ -53,13 +53,24 @@ spec:
             - {name: grpc-skywalking, containerPort: {{ int . }}}
             {{- end }}
           readinessProbe:
-            tcpSocket: {port: http-otlp}
+            httpGet: {path: /healthz/ready, port: http-otlp, scheme: {{ empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}}
+            timeoutSeconds: 5
             periodSeconds: 5
           volumeMounts:
             - {name: data, mountPath: /var/lib/ss-govern}
             {{- include "ss-govern.mounts" (list . $own) | nindent 12 }}
       volumes:
-        {{- include "ss-govern.token" (empty $own.tokenSecret | ternary (list .Values.existingSecret "admin.token") (list $own.tokenSecret "token")) | nindent 8 }}
+        - name: shared
+          projected:
+            defaultMode: 288
+            sources:
+              - secret:
+                  name: {{ $own.tokenSecret | default .Values.existingSecret | quote }}
+                  items: [{key: {{ empty $own.tokenSecret | ternary "admin.token" "token" }}, path: token}]
+              - secret:
+                  name: {{ quote .Values.existingSecret }}
+                  optional: true
+                  items: [{key: receivers.toml, path: receivers.toml}]
         {{- with include "ss-govern.volumes" (list . $own true) | trim }}{{ nindent 8 . }}{{ end }}
-  {{- include "ss-govern.claim" $own.storage | nindent 2 }}
+  volumeClaimTemplates: {{- include "ss-govern.claim" (list "data" $own.storage) | nindent 4 }}
 {{- end }}

@@ -2,7 +2,7 @@
 {{- $ports := include "ss-govern.ports" . | fromJson }}
 {{- $scheme := empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
 {{- $start := .Files.Get "files/start.sh" }}
-{{- $checksums := dict "checksum/start" (sha256sum $start) }}
+{{- $checksums := dict }}
 {{- with lookup "v1" "Secret" .Release.Namespace .Values.existingSecret | dig "data" "cluster.toml" "" }}
 {{- $_ := set $checksums "checksum/configuration" (sha256sum .) }}
 {{- end -}}
@@ -19,8 +19,9 @@ spec:
   type: {{ .Values.service.type }}
   selector: {app.kubernetes.io/name: {{ $name }}}
   ports:
+    {{- $fixed := include "ss-govern.nodePorts" . | fromJson }}
     {{- range $port, $it := $ports }}
-    - {name: {{ $port }}, port: {{ first $it }}, targetPort: {{ $port }}, protocol: {{ last $it }}}
+    - {name: {{ $port }}, port: {{ first $it }}, targetPort: {{ $port }}, protocol: {{ last $it }}{{ with get $fixed $port }}, nodePort: {{ . }}{{ end }}}
     {{- end }}
 ---
 apiVersion: v1
@@ -48,8 +49,7 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  # Not the name that older releases used: their pods may restart during an upgrade, and lack the
-  # variables of this script.
+  # Only the pods of an earlier release mount it.
   name: {{ $name }}-start
 data:
   start.sh: |
@@ -100,7 +100,11 @@ spec:
           {{- end }}
       containers:
         - name: node
-          command: [sh, /etc/ss-govern-start/start.sh]
+          {{- if .Values.maintenance }}
+          command: [tini, --, sleep, infinity]
+          {{- else }}
+          args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE){{ if .Values.zoneLookup }}, --look-up-zone{{ end }}]
+          {{- end }}
           {{- include "ss-govern.container" (list . .Values true) | nindent 10 }}
             - name: POD_DOMAIN
               value: {{ include "ss-govern.domain" (list . "nodes") }}
@@ -109,13 +113,19 @@ spec:
             {{- if eq .Values.spread "required" }}
             - {name: SS_GOVERN_NODE_MACHINE, value: $(POD_HOST)}
             {{- end }}
-            {{- if .Values.zoneLookup }}
-            - {name: ZONE_LOOKUP, value: "1"}
-            {{- end }}
-            # For `kubectl exec`, and for pods that join.
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SS_GOVERN_CONFIG, value: /etc/ss-govern/cluster.toml}
+            - {name: SS_GOVERN_NODE_NAME, value: $(POD_NAME)}
+            - {name: SS_GOVERN_LISTEN_ADVERTISE, value: "$(POD_NAME).$(POD_DOMAIN):7420"}
+            - {name: SS_GOVERN_CLUSTER_PEERS, value: $(SS_GOVERN_SERVER)}
+            # Only for `kubectl exec`.
             - {name: SS_GOVERN_TOKEN_FILE, value: /etc/ss-govern/admin.token}
             {{- $settings := deepCopy .Values.settings }}
             {{- $all := include "ss-govern.host" . }}
+            {{- if (.Values.backups).enabled }}
+            {{- $settings = merge $settings (dict "backup" (dict "dir" "/var/lib/ss-govern-backups")) }}
+            {{- end }}
             {{- if .Values.ipv6 }}
             {{- $settings = merge (dict "listen" (dict "host" $all) "http" (dict "host" $all)) $settings }}
             {{- end }}
@@ -125,8 +135,6 @@ spec:
             {{- end }}
             {{- end }}
             {{- if .Values.protocols.seata }}
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- /* Not the name in `external.domain`, which leads only to the native port. */}}
             {{- $inside := printf "$(POD_NAME).%s-nodes.$(POD_NAMESPACE).svc:%d" $name (int .Values.protocols.seata) }}
             {{- $settings = merge $settings (dict "seata" (dict "advertise" $inside)) }}
@@ -136,13 +144,15 @@ spec:
             {{- range $port, $it := $ports }}
             - {name: {{ $port }}, containerPort: {{ first $it }}, protocol: {{ last $it }}}
             {{- end }}
-          # A node that waits for its peers counts as live.
+          {{- if not .Values.maintenance }}
+          # A founder that waits for its peers counts as live.
           livenessProbe:
             httpGet: {path: /healthz/live, port: http, scheme: {{ $scheme }}}
             initialDelaySeconds: 15
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           readinessProbe:
             httpGet: {path: /healthz/ready, port: http, scheme: {{ $scheme }}}
             {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
@@ -153,15 +163,19 @@ spec:
             timeoutSeconds: 5
           volumeMounts:
             - {name: data, mountPath: /var/lib/ss-govern}
-            - {name: start, mountPath: /etc/ss-govern-start, readOnly: true}
+            {{- if (.Values.backups).enabled }}
+            - {name: backups, mountPath: /var/lib/ss-govern-backups}
+            {{- end }}
             {{- include "ss-govern.mounts" (list . .Values) | nindent 12 }}
       volumes:
         - name: shared
           secret: {secretName: {{ quote .Values.existingSecret }}, defaultMode: 288}
-        - name: start
-          configMap: {name: {{ $name }}-start}
         {{- with include "ss-govern.volumes" (list . .Values true) | trim }}{{ nindent 8 . }}{{ end }}
-  {{- include "ss-govern.claim" .Values.storage | nindent 2 }}
+  volumeClaimTemplates:
+    {{- include "ss-govern.claim" (list "data" .Values.storage) | nindent 4 }}
+    {{- if (.Values.backups).enabled }}
+    {{- include "ss-govern.claim" (list "backups" .Values.backups.storage) | nindent 4 }}
+    {{- end }}
 {{- if .Values.zoneLookup }}
 ---
 apiVersion: v1
