@@ -11,7 +11,7 @@ AREA ?=
 
 .DEFAULT_GOAL := help
 .PHONY: help run test oldest compat soak zoo check lint format sim bench docs site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
-.PHONY: test-all test-rest test-e2e test-console test-privileged test-release test-sim test-compiled test-java test-site
+.PHONY: test-all test-rest test-e2e test-console test-privileged test-release test-sim test-compiled test-java test-site test-image
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -72,6 +72,10 @@ oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows
 
 compat: venv-dev ## Test with other projects' real clients and servers; needs Java, Go and Node.js
 	@AREA=$(AREA) scripts/compat.sh $(ARGS)
+
+test-image: venv-dev ## Build the image, and run the compose files and the chart with it; needs root
+	@$(BIN)/python tests/image/build_image.py
+	@$(BIN)/pytest -v tests/image $(ARGS)
 
 soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=70
 	@$(BIN)/pytest -q -s --log-level CRITICAL tests/soak/soak.py

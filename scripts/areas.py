@@ -40,7 +40,7 @@ AREAS = {
     "cluster": "cluster|controller|raft|replication|founding|upgrade|doctor|health|regressions",
     "bridges": "migrate|kubernetes|sites",
     "simulator": "sim",
-    "packaging": "install|release.py|extras|extension|new_registry|tutorials|unit/test_",
+    "packaging": "install|image|release.py|extras|extension|new_registry|tutorials|unit/test_",
 }
 
 
@@ -56,7 +56,9 @@ def main() -> None:
     parser.add_argument("area", type=str.lower, choices=AREAS)
     parser.add_argument("--compat", action="store_true", help="list the files of `make compat`")
     asked = parser.parse_args()
-    files = [each for each in files_of(asked.area) if ("/compat/" in each) == asked.compat]
+    # Only `make test-image` builds what those tests need.
+    runnable = (each for each in files_of(asked.area) if "/image/" not in each)
+    files = [each for each in runnable if ("/compat/" in each) == asked.compat]
     if not files:
         sys.exit(f"the area {asked.area} has no such tests")
     print("\n".join(files))

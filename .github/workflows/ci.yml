@@ -72,6 +72,19 @@ jobs:
           include-hidden-files: true
           if-no-files-found: ignore
 
+  image:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # A test upgrades from an earlier chart.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo env "PATH=$PATH" make test-image
+
   compat:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

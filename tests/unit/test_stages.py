@@ -70,8 +70,9 @@ def test_the_workflow_runs_every_target() -> None:
     matrix = jobs["test"]["strategy"]["matrix"]
     in_ci = {*matrix["target"], *(each["target"] for each in matrix["include"])}
     assert {"run": ".ci/run compat"} in jobs["compat"]["steps"]
+    assert jobs["image"]["steps"][-1]["run"].endswith("make test-image")
     assert targets >= set(TARGETS.values())
-    assert targets == in_ci | {"compat", "test-rest", "test-all"}
+    assert targets == in_ci | {"compat", "test-image", "test-rest", "test-all"}
 
 
 def test_a_run_fails_if_it_missed_a_test(tmp_path: Path) -> None:

@@ -1,0 +1,31 @@
+"""The manual's ways to install without the image work as written, from a clone without tags."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from build_image import BUILT, ROOT
+
+pytestmark = pytest.mark.timeout(900)
+
+
+@pytest.mark.parametrize("word", ["pipx install", "uv tool install", " wheels '"])
+def test_a_way_to_install(word: str, tmp_path: Path) -> None:
+    """The installed command could start a node. Wheels are installed without a network."""
+    lines = [e for e in (ROOT / "docs/production.md").read_text().splitlines() if word in e]
+    steps = "\n".join(lines).replace("https://HOST/PATH", f"file://{tmp_path}/clone")
+    script = f"""
+        git clone -q --no-tags --single-branch {ROOT} clone
+        {sys.executable} -m venv venv
+        cd clone
+        {steps.replace("pip install --no-index", "unshare --net pip install --no-index")}
+        cd .. && rm -rf clone
+        ss-govern server --check --port 0
+    """
+    folders = tmp_path / "venv/bin", tmp_path / ".local/bin", BUILT / "client/bin", os.defpath
+    variables = {**os.environ, "HOME": str(tmp_path), "PATH": os.pathsep.join(map(str, folders))}
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, check=True)
