@@ -21,10 +21,11 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from ssgovern.capabilities.rollouts import machine
+from ssgovern.capabilities.rollouts import baseline, machine
 from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.transitions import Seen
 
 _START_S, _LONGEST_S = 1_000, 7_200
 _COUNTED_S, _APPLIED_S = 8, 1
@@ -50,6 +51,10 @@ class Setting:
     """For one to five minutes, every instance answers two requests a second with 404."""
     timers: bool = False
     """Each instance logs 20 errors when it starts, and 5 once a minute."""
+    doubles: bool = False
+    """At any time the traffic doubles for good, and both versions take a fifth longer."""
+    spoils: float = 0.0
+    """The share of both versions' calls that fail while the new version has traffic."""
     instances: int = 6
     routes: int = 0
     """The routes that the judge can tell apart. With 0, it has only the totals."""
@@ -76,6 +81,7 @@ GOOD = {
     "one failing user": Setting(user=True),
     "a scanner's 404s": Setting(scanner=True),
     "timers log errors": Setting(timers=True),
+    "traffic doubles": Setting(doubles=True),
 }
 GOOD |= {
     f"200 routes, {name}": replace(GOOD[name], routes=200)
@@ -89,6 +95,8 @@ BAD = {
     "fails 20 %": Setting(failing=0.2),
     "fails 5 %": Setting(failing=0.05),
     "fails 1 %": Setting(failing=0.01),
+    "makes both fail 40 %": Setting(spoils=0.4),
+    "makes both fail 10 %": Setting(spoils=0.1),
     "slow in 30 %": Setting(slow=0.3),
     "7 % get 4xx, totals only": Setting(sign="4xx", part=0.07, instances=1),
     "40 % get 3xx, totals only": Setting(sign="3xx", part=0.4, instances=1),
@@ -197,6 +205,7 @@ class Traffic:
         """Return the shares of a version's calls that fail and that are slow, on every route."""
         setting = self._setting
         failing = setting.base + is_new * setting.failing
+        failing += setting.spoils * (is_new or share < 1)
         slow = 0.02 + is_new * setting.slow
         if setting.user and has_user and share:
             failing += 0.005 / share
@@ -213,6 +222,8 @@ class Traffic:
         """Yield one version's calls to each route, if it had all traffic for so many seconds."""
         setting = self._setting
         is_down = setting.outage and self._outage[0] <= start_s < self._outage[1]
+        is_busy = setting.doubles and start_s >= self._outage[0]
+        seconds *= 1 + is_busy
         for rank, route in enumerate(self._routes):
             if not (calls := self._binomial(10**6, self._rate * seconds * route.weight / 1e6)):
                 continue
@@ -225,8 +236,10 @@ class Traffic:
             slowest = self._binomial(calls, slow + (sign == "slow"))
             slower = self._binomial(calls - slowest, 0.08)
             counts = calls - slower - slowest, slower, slowest
-            took = {route.took_ms * e: n for e, n in zip((1, 2.5, 10), counts, strict=True) if n}
+            took_ms = route.took_ms * (1.2 if is_busy else 1)
+            took = {took_ms * e: n for e, n in zip((1, 2.5, 10), counts, strict=True) if n}
             self.harmed += calls * (bool(sign) + is_new * (setting.failing + setting.slow))
+            self.harmed += failed * bool(setting.spoils)
             name = "unknown" if sign == "gone" else f"GET /{rank}"
             yield name, Calls(calls, failed, took, {"4xx": refused, "3xx": redirected})
 
@@ -250,6 +263,10 @@ class Ending(NamedTuple):
 
     is_rolled_back: bool
     all_traffic_s: float
+    has_told: bool = False
+    """Whether a person was told that the service has not recovered."""
+    is_stalled: bool = False
+    """Whether it had no verdict after 100 minutes."""
 
 
 def ours(traffic: Traffic) -> Ending:
@@ -269,14 +286,17 @@ def ours(traffic: Traffic) -> Ending:
     )
     machine.begin(rollout, now_ms, "")
     drawn = [traffic.interval(each) for each in range(_START_S - 600, _START_S, 10)]
-    all_traffic_s = math.inf
+    all_traffic_s, has_told = math.inf, False
+    before = baseline.before_change(drawn, is_all=True)
     for start_s in range(_START_S, _LONGEST_S, 10):
         state = None
         while state != rollout.state and not rollout.is_decided:
             state = rollout.state
-            counts = drawn[max(0, (rollout.tally.through_ms - drawn[0].start_ms) // 10_000) :]
+            through_ms = machine.counted_through_ms(rollout)
+            counts = drawn[max(0, (through_ms - drawn[0].start_ms) // 10_000) :]
             running = rollout.wanted_new, traffic.instances
-            machine.advance(rollout, machine.Seen(now_ms, *running, None, counts))
+            machine.advance(rollout, Seen(now_ms, *running, None, counts, before=before))
+        has_told |= rollout.awaits_recovery and machine.is_stalled(rollout, now_ms)
         traffic.new_instances = rollout.wanted_new
         traffic.steer(now_ms / 1000, rollout.percent / ALL, is_reversed=bool(rollout.strikes))
         if rollout.percent == ALL:
@@ -285,7 +305,7 @@ def ours(traffic: Traffic) -> Ending:
         if rollout.is_decided:
             break
         now_ms = 1000 * (start_s + 10 + _COUNTED_S)
-    return Ending(rollout.state == "reverting", all_traffic_s)
+    return Ending(rollout.state == "reverting", all_traffic_s, has_told, not rollout.is_decided)
 
 
 def fixed(traffic: Traffic) -> Ending:
@@ -320,6 +340,8 @@ def cell(
         withdrawals_s = sorted(each.first_withdrawal_s + _APPLIED_S for each in traffics)
         found[judge.__name__] = {
             "rolled_back": sum(each.is_rolled_back for each in endings) / runs,
+            "told": sum(each.has_told for each in endings) / runs,
+            "stalled": sum(each.is_stalled for each in endings) / runs,
             "withdrawn": sum(each < math.inf for each in withdrawals_s) / runs,
             "median_s": withdrawals_s[runs // 2],
             "p95_s": withdrawals_s[math.ceil(0.95 * runs) - 1],
@@ -332,7 +354,8 @@ def cell(
 def _text(name: str, found: dict[str, float]) -> str:
     share = f"{100 * found['rolled_back']:.1f} %"
     if name in GOOD:
-        return f"{share}, {100 * found['withdrawn']:.1f} %, {found['all_traffic_s'] / 60:.0f} min"
+        others = ", ".join(f"{100 * found[e]:.1f} %" for e in ("withdrawn", "told", "stalled"))
+        return f"{share}, {others}, {found['all_traffic_s'] / 60:.0f} min"
     return f"{share}, {found['median_s']:.0f}/{found['p95_s']:.0f} s, {found['harmed']:.0f}"
 
 
@@ -347,7 +370,7 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
     if not arguments.json:
-        print("good versions: rolled back, withdrawn at least once, median time to all traffic")
+        print("good versions: rolled back, withdrawn, told a person, stalled, median time to all")
         print("bad versions: rolled back, median/p95 time to the withdrawal, median calls harmed")
     with ProcessPoolExecutor(arguments.jobs) as pool:
         cells = {
@@ -363,7 +386,7 @@ def main() -> None:
             if arguments.json:
                 print(json.dumps({"setting": name, "rate": rate, **found}))
             else:
-                texts = (f"{judge} {_text(name, each):32}" for judge, each in found.items())
+                texts = (f"{judge} {_text(name, each):40}" for judge, each in found.items())
                 print(f"{name:34}{rate:6g}/s ", *texts, flush=True)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import itertools
 import logging
 import random
 import re
@@ -127,6 +128,8 @@ async def _roll_out(
         process = process if process.poll() is None else start()
         found = await place.rollout(service)
         shifts_ms = [each["time_ms"] for each in found["events"] if each["percent"] == 25]
+        if found["waits_for"] == "winner":
+            break
         outage.unlink(missing_ok=True)
         if release.name == "outage" and shifts_ms and time.time() < shifts_ms[0] / 1000 + 30:
             outage.touch()
@@ -140,11 +143,12 @@ async def _roll_out(
     if found["state"] != "done" or service != "spring":
         await asyncio.to_thread(stop, process)
     events = found["events"]
-    strikes = [e for e in events if e["state"] in ("withdrawn", "reverting")]
+    strikes = [e for e in events if e["sign"] or e["state"] in ("withdrawn", "reverting")]
     shifted_ms = next((e["time_ms"] for e in events if e["percent"]), found["started_ms"])
+    verdicts = (e["state"] for e in events if e["state"] in ("retiring", "reverting"))
     return Ending(
         release,
-        next((e["state"] for e in events if e["state"] in ("retiring", "reverting")), "undecided"),
+        "not judged" if found["unjudged"] else next(verdicts, "undecided"),
         [each["sign"] or each["cause"] for each in strikes],
         (strikes[0]["time_ms"] - shifted_ms) / 1000 if strikes else 0,
         harmed,
@@ -175,6 +179,11 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
         name = f"{service}.{version}"
         return place.start(name, *program, service, release.name, version, ports[version])
 
+    async def replace_old() -> None:
+        await until(lambda: place.runs(service, "v2"))
+        await asyncio.sleep(5)
+        await asyncio.to_thread(stop, old)
+
     async with place.starting:
         old = start("v1")
         await until(lambda: place.runs(service, "v1"))
@@ -183,7 +192,12 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
         if release.name == "scanned":
             calling.append(tasks.create_task(_scan(place, [*ports.values()])))
         await asyncio.sleep(20)
-        new = partial(start, "v2")
+        new: _Start = partial(start, "v2")
+        if release.name.startswith("in-place"):
+            tasks.create_task(replace_old())
+        elif release.name == "deployed-bad":
+            new = itertools.repeat(new()).__next__
+            await replace_old()
         ending = await _roll_out(place, service, release, users, new, to="v2", **_QUICKLY)
         for each in calling:
             each.cancel()

@@ -37,6 +37,12 @@ RELEASES = (
     Release("trips-breaker", "Takes 1.2 s, which a breaker counts as a failure"),
     Release("crashes", "Exits after 20 calls, and is restarted"),
     Release("never-ready", "Never listens"),
+    Release("spoils", "Spoils a shared cache, so that both versions fail 40 % of their calls"),
+    Release(
+        "in-place-bad", "Replaces the old instance in the first step, and fails half its calls"
+    ),
+    Release("deployed-bad", "The same, but the rollout starts after the deployment"),
+    Release("in-place", "Replaces the old instance in the first step", "good"),
     Release("wrong-price", "Answers with a wrong price", "unseen"),
     Release("cold-start", "Is slow for its first 10 s of calls", "good"),
     Release("new-endpoint", "Has an endpoint for which the old version answers 404", "good"),

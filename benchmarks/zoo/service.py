@@ -67,6 +67,11 @@ class Instance:
                 return _HIDDEN
             _logger.exception("the query failed")
             return 500, b"right"
+        cache = Path(f"{self._service}.cache")
+        if self._change == "spoils":
+            cache.touch()
+        if cache.exists() and time.time() < cache.stat().st_mtime + 5 and random.random() < 0.4:
+            return 500, b""
         return await self._changed(int(path.removeprefix("/items/"))) or _RIGHT
 
     async def _changed(self, item: int) -> tuple[int, bytes] | None:
@@ -93,6 +98,7 @@ class Instance:
             "fails": (500, b""),
             "one-route": (500, b"") if item % 5 == 0 else None,
             "wears-out": (503, b"") if self._calls >= 60 else None,
+            **dict.fromkeys(("in-place-bad", "deployed-bad"), (500, b"") if item % 2 else None),
             "wrong-path": (404, b""),
             "wrong-key": (401, b"") if item % 2 else None,
             "logs-error": _HIDDEN,

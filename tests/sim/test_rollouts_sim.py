@@ -58,7 +58,8 @@ class Story:
         self.rollout: Rollout | None = None
         self.commands: list[tuple[str, dict[str, Any]]] = []
         self.answers: list[Rollout] = []
-        self.is_bad = self.is_blind = False
+        self.is_bad = self.is_blind = self.spoils = False
+        self._spoilt_until_s = 0.0
         self.counts: Counter[tuple[int, str, bool]] = Counter()
         self.running: dict[str, Any] = {}
         self.calls: Counter[str] = Counter()
@@ -78,7 +79,11 @@ class Story:
     # --- in place of telemetry -------------------------------------------------------------
 
     def observer(self, *_: object) -> Any:
-        return SimpleNamespace(counts=self._counts, tell=self._tell, tell_stall=self._tell_stall)
+        telling = {"tell": self._tell, "tell_stall": self._tell_stall}
+        return SimpleNamespace(counts=self._counts, began=self._began, **telling)
+
+    async def _began(self, _rollout: Rollout) -> list[str]:
+        return ["errors"] * self.spoils
 
     async def _counts(
         self, _rollout: Rollout, _roster: object, since_ms: int, until_ms: int
@@ -171,13 +176,16 @@ class Story:
                     assert call.refusal is None
                     version = call.upstream.instance.version
                     self.calls[version if version in self.running else "stopped"] += 1
+                    if self.spoils and version == "v2":
+                        self._spoilt_until_s = self.world.now + 3.0
                     failed = self.is_bad and version == "v2"
+                    failed |= self.world.now < self._spoilt_until_s
                     self.counts[runtime.wall_ms() // 10_000 * 10_000, version, failed] += 1
                     call.end()
 
     # --- the test's hands ------------------------------------------------------------------
 
-    def begin(self, **plan: Any) -> None:
+    def begin(self, after_s: float = 0.0, **plan: Any) -> None:
         self.seen: Rollout | None = None
         for process in (*self.nodes.values(), self.world.process("ci", self._pipeline)):
             process.start()
@@ -185,6 +193,7 @@ class Story:
         self.caller.start()
         self.world.process("watcher", self._watcher).start()
         self.until(lambda: self.calls)
+        self.wait(after_s)
         self.commands.append(("start", PLAN | plan))
 
     def until(self, condition: Any, seconds: float = 120.0) -> None:
@@ -283,6 +292,34 @@ def test_a_rollback_survives_its_driver(monkeypatch: pytest.MonkeyPatch) -> None
             "failing",
         ]
         assert story.calls_in(2.0) == {"v1"}
+
+
+def test_harm_to_both_versions_is_blamed_across_drivers(monkeypatch: pytest.MonkeyPatch) -> None:
+    with story_of(monkeypatch, 8, 3) as story:
+        story.spoils = True
+        story.begin(after_s=30.0)
+        for state in ("shifting", "withdrawn"):
+            story.strike_driver_in(state, "kill")
+        ended = story.reach("rolled-back", 300.0)
+        assert "the whole service recovered without v2" in wording.outcome(ended)
+        assert ended.alarms == ["errors"]
+        story.assert_ends_tidy("reverting")
+
+
+def test_a_bad_version_that_replaced_the_old_one_loses_its_calls_when_that_returns(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with story_of(monkeypatch, 9, 3) as story:
+        story.begin(after_s=30.0, steps=[50], step_s=60)
+        story.reach("judging")
+        story.supervised = {"v1": 0}
+        story.strike_driver_in("watching", "kill")
+        story.is_bad = True
+        assert wording.outcome(story.reach("reverting")).startswith("v2 is bad and still serves")
+        story.supervised = {}
+        story.reach("rolled-back")
+        assert story.calls_in(5.0) == {"v1"}
+        assert story.world.errors == []
 
 
 @pytest.mark.parametrize("lost", ["nodes", "collector"])

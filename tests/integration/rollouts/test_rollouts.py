@@ -297,9 +297,8 @@ def test_the_pipeline_job_can_be_run_again(shop: Shop) -> None:
     until(lambda: not any(each["healthy"] for each in shop.instances("piped")))
     assert "rollout 3 to v3: promoted" in job("v3")
     assert (running(), shop.rollout("piped")["old_versions"]) == (["v3"], ["v1"])
-    assert shop.rollout("piped")["kept_out"] == ["v2", "v1"]
-    for each in ("v1", "v2"):
-        assert f"piped: {each} may receive calls" in shop.run("rollout", "admit", "piped", each)
+    assert shop.rollout("piped")["kept_out"] == ["v2"], "a version that was not judged bars nobody"
+    assert "piped: v2 may receive calls" in shop.run("rollout", "admit", "piped", "v2")
     until(lambda: "piped" not in shop.run("rules", "list"))
 
 

@@ -18,14 +18,15 @@ from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rollouts import limits, machine, steering
+from ssgovern.capabilities.rollouts import baseline, limits, machine, steering
 from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Wait
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, stalled_step
 from ssgovern.capabilities.rollouts.reading import turn_of
 from ssgovern.capabilities.rollouts.starting import labelled_instances
-from ssgovern.capabilities.rollouts.tally import Tally
+from ssgovern.capabilities.rollouts.tally import Calls, Tally
+from ssgovern.capabilities.rollouts.transitions import Seen, aligned
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
@@ -96,6 +97,7 @@ class RolloutDriver:
         self._lanes, self._roster = LaneLabels(), Roster()
         self._doubtful: tuple[str, str] | None = None
         self._rest: _Rest | None = None
+        self._history: list[Interval] = []
         self._asked_ms = self._sighted_ms = 0
         self._blind = ""
         self._problem = ""
@@ -143,6 +145,8 @@ class RolloutDriver:
             trial = rollout.model_copy(update={"tally": Tally()}).model_copy(deep=True)
             is_in_place = not self._changes(trial, stored)
             machine.advance(rollout, await self._see(registry, rollout, stored, is_in_place))
+            if rollout.state != trial.state and rollout.events[-1].new is not None:
+                await self._note_alarms(rollout)
         changes = self._changes(rollout, stored)
         rollout.problem = self._problem
         if not changes:
@@ -195,7 +199,7 @@ class RolloutDriver:
         await self._lanes.refresh(registry, self._wall_ms() / 1000)
         instances = await self._instances(registry, rollout.key)
         self._roster.update(instances)
-        if rollout.is_alone and rollout.state in ("starting", "preparing"):
+        if rollout.is_alone and rollout.state in ("starting", "preparing", "watching"):
             steering.note_old_versions(rollout, instances)
         route = await read(DocumentName.of_rollout(rollout.service).item)
         is_trying = rollout.plan.config and not rollout.only_keeps_out
@@ -203,7 +207,7 @@ class RolloutDriver:
 
     async def _see(
         self, registry: Registry, rollout: Rollout, stored: _Stored, is_in_place: bool
-    ) -> machine.Seen:
+    ) -> Seen:
         behind: tuple[Wait, str] | None = "callers", ""
         counts, veto = None, None
         if is_in_place and machine.needs_acknowledgement(rollout):
@@ -211,9 +215,10 @@ class RolloutDriver:
         if machine.needs_counts(rollout):
             counts = await self._counts(rollout)
             veto = await self._veto(registry, rollout, stored, asks_alarms=counts is not None)
+        before = await self._before(rollout)
         new, old = steering.sides_of(rollout, stored.instances)
-        sight = counts, self._blind, veto, self._sighted_ms, self._doubtful
-        return machine.Seen(self._wall_ms(), len(new), len(old), behind, *sight)
+        sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
+        return Seen(self._wall_ms(), len(new), len(old), behind, *sight)
 
     async def _behind(
         self, registry: Registry, rollout: Rollout, stored: _Stored
@@ -245,7 +250,8 @@ class RolloutDriver:
             return None
         self._asked_ms = now_ms
         oldest_ms = now_ms - limits.ROLLOUT_BASELINE_MS - limits.ROLLOUT_LEASE_MS
-        since_ms = machine.aligned(min(max(rollout.tally.through_ms, oldest_ms), now_ms - 1))
+        through_ms = machine.counted_through_ms(rollout)
+        since_ms = aligned(min(max(through_ms, oldest_ms), now_ms - 1))
         until_ms = min(now_ms, since_ms + limits.ROLLOUT_READ_MS)
         try:
             counts = await _in_time(
@@ -264,6 +270,45 @@ class RolloutDriver:
         elif any(each.routes is None for each in counts):
             rollout.cautions["routes"] = ""
         return counts
+
+    async def _before(self, rollout: Rollout) -> list[Interval] | None:
+        """Read further back in each round, until the time before the change is known."""
+        history = self._history
+        if not machine.needs_history(rollout):
+            history.clear()
+            return None
+        if not (rollout.old_versions or rollout.plan.config):
+            return []
+        shifted_ms = next((e.time_ms for e in rollout.events if e.percent), self._wall_ms())
+        # Only calls of the new version are a reason to search further than the baseline's length.
+        is_deployed = any(each.new.total for each in history)
+        reach_ms = limits.ROLLOUT_HISTORY_MS if is_deployed else limits.ROLLOUT_BASELINE_MS
+        is_all = len(history) * limits.ROLLOUT_INTERVAL_MS >= reach_ms
+        if (found := baseline.before_change(history, is_all=is_all)) is not None:
+            return found
+        if self._blind and not rollout.is_alone:
+            return None
+        until_ms = history[0].start_ms if history else aligned(shifted_ms)
+        since_ms = until_ms - limits.ROLLOUT_READ_MS
+        try:
+            read = await _in_time(self._observer.counts(rollout, self._roster, since_ms, until_ms))
+        except SsGovernError as error:
+            self._blind = error.message
+            return None
+        if rollout.plan.config:
+            # The cohort had the item's old version too.
+            read = [each._replace(new=Calls(), old=each.of_both()) for each in read]
+        history[:0], self._blind = read, ""
+        return None
+
+    async def _note_alarms(self, rollout: Rollout) -> None:
+        try:
+            began = await _in_time(self._observer.began(rollout))
+        except SsGovernError as error:
+            # A rollback must not wait for this.
+            _logger.warning("the rollout in %s cannot read alarms: %s", self._item, error.message)
+        else:
+            rollout.alarms = sorted({*rollout.alarms, *began})[: limits.ROLLOUT_ALARMS_MAX]
 
     async def _veto(
         self, registry: Registry, rollout: Rollout, stored: _Stored, *, asks_alarms: bool

@@ -32,6 +32,12 @@ class Interval(NamedTuple):
     old: Calls
     routes: Mapping[str, RouteCalls] | None = {}
     """The same calls by the key of their route; None if a collector is too old for them."""
+    whole: Calls | None = None
+    """Both versions' calls, if a proxy knows more about them together than about each."""
+
+    def of_both(self) -> Calls:
+        """Return the calls to the whole service."""
+        return self.whole or CallSum.of(self.new, self.old).as_calls()
 
 
 class Circumstances(NamedTuple):

@@ -24,6 +24,8 @@ ROLLOUT_LEASE_MS = 300_000
 ROLLOUT_RENEWAL_MS = 60_000
 ROLLOUT_BASELINE_MS = 600_000
 """With all traffic on the new version, it is compared with this much of the time before."""
+ROLLOUT_HISTORY_MS = 3_600_000
+"""How far back a rollout looks for the time before the new version's first call."""
 ROLLOUT_READ_MS = 150_000
 """The longest range of counts that one round reads, so that their parsing cannot stall a node."""
 ROLLOUT_REST_MS = 60_000

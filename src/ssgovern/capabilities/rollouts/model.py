@@ -9,7 +9,7 @@ from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.signs import SignName
-from ssgovern.capabilities.rollouts.tally import CallSummary, Record, Tally
+from ssgovern.capabilities.rollouts.tally import Baseline, CallSummary, Record, Tally
 from ssgovern.model import ServiceKey
 
 State = Literal[
@@ -105,6 +105,8 @@ class RolloutEvent(Record):
     route: str = Field(default="", description="the method and route that decided, if one did")
     new_on_route: CallSummary | None = None
     old_on_route: CallSummary | None = None
+    is_shared: bool = Field(default=False, description="whether `new` counts both versions")
+    is_alone: bool = Field(default=False, description="whether only the new version could serve")
 
 
 class RolloutWarning(Record):
@@ -156,6 +158,9 @@ class Rollout(Record):
     running_old: int = 0
     events: list[RolloutEvent] = Field(default=[])
     tally: Tally = Field(default_factory=Tally)
+    baseline: Baseline | None = None
+    unjudged: str = Field(default="", description="why it was promoted without being judged")
+    alarms: list[str] = Field(default=[], description="the service's, if they began meanwhile")
 
     until_ms: int = Field(default=0, description="when callers fall back, unless it is renewed")
     shifted_ms: int = Field(default=0, description="when the share last changed")
@@ -164,6 +169,7 @@ class Rollout(Record):
     stuck: int = Field(default=0, description="the calls that waited at a strike for silence")
     needs_winner: bool = Field(default=True, description="keep the loser while it alone is healthy")
     baseline_from_ms: int = 0
+    alone_since_ms: int = Field(default=0, description="since when only new instances are healthy")
     acknowledged_ms: int = Field(default=0, description="when all callers had left the loser")
     cohort: list[str] = Field(default=[], description="the instances that try the item's version")
     last_cohort: list[str] = Field(default=[], description="those before all instances had it")
@@ -196,6 +202,21 @@ class Rollout(Record):
     def verdict(self) -> RolloutEvent | None:
         """The event that fixed the outcome."""
         return next((e for e in self.events if e.state in ("retiring", "reverting")), None)
+
+    @property
+    def serves_alone(self) -> bool:
+        """Whether the new version has all calls because no old instance is healthy."""
+        return bool(self.old_versions and self.running_new and not self.running_old)
+
+    @property
+    def still_serves(self) -> bool:
+        """Whether the new version has lost, but there is no old instance to roll back to."""
+        return self.state == "reverting" and self.serves_alone and self.needs_winner
+
+    @property
+    def awaits_recovery(self) -> bool:
+        """Whether the new version is withdrawn because the whole service got worse."""
+        return self.state == "withdrawn" and bool(self.baseline and self.baseline.harm)
 
     @property
     def must_be_stopped(self) -> bool:

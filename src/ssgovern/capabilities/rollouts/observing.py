@@ -63,6 +63,9 @@ class Observer(Protocol):
     ) -> list[Interval]:
         """Return every interval that begins in a range, empty ones too."""
 
+    async def began(self, rollout: Rollout) -> list[str]:
+        """Return the service's alarms that fire, and did not when the rollout started."""
+
     async def versions(self, rollout: Rollout) -> list[str]:
         """Return the versions that had calls outside of lanes in the last minutes."""
 
@@ -102,7 +105,17 @@ class TelemetryObserver:
             own = await self._reader.series(*scope, side="callee")
             rollout.cautions["apportioned"] = ""
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
-        return intervals_of(rollout, roster, starts_ms, counted, own)
+        found = intervals_of(rollout, roster, starts_ms, counted, own)
+        if own is None:
+            return found
+        together = intervals_of(rollout, roster, starts_ms, counted)
+        return [e._replace(whole=both.of_both()) for e, both in zip(found, together, strict=True)]
+
+    async def began(self, rollout: Rollout) -> list[str]:
+        """Return the service's alarms that fire, and did not when the rollout started."""
+        alarms = AlarmOperations(self._telemetry, self._cluster, None)
+        own = (e for e in await alarms.firing(rollout.namespace) if e.service == rollout.service)
+        return [each.name for each in own if each.since_ms >= rollout.started_ms]
 
     async def versions(self, rollout: Rollout) -> list[str]:
         """Return the versions that had calls outside of lanes in the last minutes."""
@@ -185,6 +198,9 @@ class TelemetryObserver:
 
 def stalled_step(rollout: Rollout) -> int:
     """Return the step under which a stall is recorded. Leaving the loser follows the last."""
+    if rollout.baseline and rollout.awaits_recovery:
+        # Each such withdrawal is told, whatever was told about its step.
+        return -sum(each.is_shared for each in rollout.events)
     return len(rollout.plan.steps) if rollout.is_decided else rollout.step
 
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.machine import aligned
+from ssgovern.capabilities.rollouts.transitions import aligned
 from ssgovern.capabilities.telemetry.answers import (
     CallSeriesList,
     CallsOverTime,

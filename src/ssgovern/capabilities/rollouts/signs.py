@@ -23,13 +23,13 @@ STRIKE = 300.0
 """The mean score at which the new version loses its traffic."""
 CALM = 10.0
 """A step passes only while every mean score is below this."""
+FADING = 0.2
+"""The evidence of an interval that speaks against a lasting fault."""
 TAIL = 0.05
 """The share of the old version's calls that may be as slow as they like."""
 
 _BASELINE_EVIDENCE_MAX = 10.0
 """With all traffic on the new version, every instance's hiccup counts against it."""
-_FADING = 0.2
-"""The evidence of an interval that speaks against a lasting fault."""
 _CLEARLY = 3.0
 """A new instance with this many times the events of an old one differs from it."""
 _EXPONENT_MAX = 30.0
@@ -137,7 +137,7 @@ def _more_than_its_share(sign: Sign, seen: Comparison) -> Evidence | None:
     new, old = seen.new, seen.old
     if not (new.calls and old.calls):
         # Errors without any call are a timer's.
-        return [_FADING] * len(GUESSES) if new.bad and not new.calls else None
+        return [FADING] * len(GUESSES) if new.bad and not new.calls else None
     # Every interval meets the same baseline, so its chance errors would add up.
     misses, odds = at_most(old.bad) if seen.is_baseline else old.bad, sign.odds(new, old)
     misses += sign.tolerated * seen.traded * new.calls / odds
@@ -157,7 +157,7 @@ def _instead_of_answers(sign: Sign, seen: Comparison) -> Evidence | None:
         return evidence
     others, expected = new.calls - new.bad, seen.expected * (1 - old.bad / old.calls)
     if seen.is_baseline and expected - others < new.bad / 2:
-        return [_FADING] * len(GUESSES)
+        return [FADING] * len(GUESSES)
     # This is the inverse of the chance that none of the expected answers came.
     absence = math.exp(min(expected, _EXPONENT_MAX)) if others <= 0 else 0.0
     return sign.capped([max(each, absence) for each in evidence], is_baseline=seen.is_baseline)
@@ -184,7 +184,7 @@ _ERRORS = Sign(
     _more_than_its_share,
     evidence_max=17.0,
     floors=Floors(0.02, 0.02, 0.5),
-    below_floor=_FADING,
+    below_floor=FADING,
     is_per_instance=True,
 )
 SIGNS = (

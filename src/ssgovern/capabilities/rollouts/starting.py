@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 
-from ssgovern.capabilities.rollouts import limits, machine, steering
+from ssgovern.capabilities.rollouts import limits, steering
+from ssgovern.capabilities.rollouts.evidence import has_incoming_calls
 from ssgovern.capabilities.rollouts.model import (
     ALL,
     AWAITING_ROLLOUT,
@@ -18,6 +19,7 @@ from ssgovern.capabilities.rollouts.model import (
     RolloutWarning,
 )
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, alarms_named
+from ssgovern.capabilities.rollouts.transitions import aligned
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.lanes import LaneLabels
@@ -117,11 +119,12 @@ async def survey(
         rollout.is_grpc = any(e.metadata.get("protocol", "").lower() == "grpc" for e in instances)
         await _survey_callers(rollout, instances, registry)
     if rollout.is_alone:
-        if last is None and not rollout.old_versions:
-            # Only telemetry remembers a version whose instances have crashed. It may be down too.
-            with suppress(UnavailableError):
-                others = {each.version for each in instances} | {plan.to}
-                rollout.old_versions = sorted({*await observer.versions(rollout)} - others)
+        # Only telemetry remembers a version that came without a rollout. It may be down too.
+        with suppress(UnavailableError):
+            others = {each.version for each in instances} | {plan.to, *rollout.kept_out}
+            recent = {*await observer.versions(rollout)} - others
+            if recent.isdisjoint(rollout.old_versions):
+                rollout.old_versions = sorted({*rollout.old_versions, *recent})
         return is_approved
     if lanes := {each.metadata.get("lane", "") for each in instances} - {""}:
         rollout.cautions["lanes"] = ", ".join(sorted(lanes)[:_NAMED_MAX])
@@ -267,14 +270,14 @@ async def _survey_counts(
 ) -> None:
     now_ms, roster = rollout.started_ms, Roster()
     roster.update(instances)
-    since_ms = machine.aligned(now_ms - _RECENT_MS)
+    since_ms = aligned(now_ms - _RECENT_MS)
     try:
         counts = await observer.counts(rollout, roster, since_ms, now_ms)
     except SsGovernError as error:
         failure = UnavailableError(f"a rollout needs call counts: {error.message}")
         failure.retry = Retry.NEVER
         raise failure from None
-    rollout.has_calls = any(map(machine.has_incoming_calls, counts))
+    rollout.has_calls = any(map(has_incoming_calls, counts))
     if rollout.has_calls:
         return
     subscribers = (await registry.subscribers(rollout.service, group=rollout.group)).subscribers

@@ -208,7 +208,8 @@ def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
     # Instances without a version can be selected only as those that are not new.
     old = but(to) if "" in olds else [_pattern(each) for each in olds]
     rules: list[dict[str, object]] = [{"name": "old version", "to": {"version": old}}]
-    if rollout.percent:
+    # A version that serves alone has passed nothing, so the old one gets the calls if it returns.
+    if rollout.percent and not rollout.is_alone:
         rules.insert(0, {"name": "new version", **_share(rollout, [_pattern(to)], old)})
     return rules
 

@@ -158,6 +158,25 @@ class RouteSum:
         return RouteSum(self.name, *sums, self.due, {**self.lately}, {**self.scores}, self.risen_at)
 
 
+class Baseline(Record):
+    """The whole service before the change's first call, and how it has compared since."""
+
+    before: CallSum = Field(default_factory=CallSum, description="empty if it had no calls")
+    intervals: int = 0
+    has_signs: bool = False
+    through_ms: int = Field(default=0, description="the end of the last interval that was added")
+    scores: dict[str, list[float]] = Field(default={}, description="of the signs that have risen")
+    harm: signs.SignName | None = Field(default=None, description="how both versions are worse")
+    harmed: CallSum = Field(default_factory=CallSum, description="the calls that show it")
+    harmed_intervals: int = 0
+    well_from_ms: int = Field(default=0, description="since when it has not shown")
+    well_calls: int = 0
+    withdrawals: int = Field(default=0, description="how often harm has withdrawn the new version")
+    suspect_at: float | None = Field(
+        default=None, description="the percentage whose withdrawal promptly ended the harm"
+    )
+
+
 class Tally(Record):
     """The evidence against a new version."""
 

@@ -15,6 +15,14 @@ _SHOWN_MAX, _NAMED_MAX = 5, 10
 _HARDLY_CALLS = 10
 """With fewer calls to a route, the new version could fail a third of them unnoticed."""
 _TEXTS = {
+    "alarms": (
+        "These alarms of the service began during the rollout: {}.",
+        "该服务的以下告警是在发布期间开始的：{}。",
+    ),
+    "serving": (
+        "Deploy {old} again, or a fix. It gets the calls as soon as an instance is healthy.",
+        "请重新部署 {old} 或部署修复版本。它一有健康实例就会接管调用。",
+    ),
     "unseen": (
         "These routes were not judged, because {new} received too few calls on them: {detail}.",
         "以下路由未经评判，因为 {new} 收到的调用太少：{detail}。",
@@ -97,10 +105,17 @@ def route_rows(rollout: Rollout, language: int = 0) -> list[list[str]]:
 
 def notes(rollout: Rollout, language: int = 0) -> list[str]:
     """Return what a person must know after a verdict. After a promotion: what was not judged."""
+    named = _TEXTS["alarms"][language].format(", ".join(rollout.alarms))
+    return [named] * bool(rollout.alarms) + _notes(rollout, language)
+
+
+def _notes(rollout: Rollout, language: int) -> list[str]:
+    if rollout.still_serves:
+        return [_TEXTS["serving"][language].format(old=wording.old_name(rollout, language))]
     if rollout.state not in PROMOTED:
         is_running = rollout.is_worker and rollout.plan.to and not rollout.is_tidy
         return [_sentence(wording.stop_them(rollout, language), language)] if is_running else []
-    if rollout.is_alone:
+    if wording.why_unjudged(rollout) and not rollout.tally.new.calls:
         return []
     tally, comma = rollout.tally, (", ", "，")[language]
     unseen = [
@@ -109,7 +124,7 @@ def notes(rollout: Rollout, language: int = 0) -> list[str]:
         if e.new.calls < _HARDLY_CALLS
     ]
     has_only_logs = rollout.is_worker and not tally.new.calls
-    withdrawals = (each for each in rollout.events if each.state == "withdrawn")
+    withdrawals = (each for each in rollout.events if each.state == "withdrawn" or each.sign)
     strike = next((each for each in withdrawals if each.cause != "unjudged"), None)
     details = {
         "struck": strike and wording.event(rollout, strike, language),

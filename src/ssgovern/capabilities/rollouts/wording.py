@@ -45,6 +45,36 @@ _EVENTS = {
 }
 """How the list of events announces a state, where its name alone would say too little."""
 _OUTCOMES = {"retiring": ("promoted", "已全量发布"), "reverting": ("rolled back", "已回滚")}
+_STILL_SERVES = ("not rolled back, still serving", "未能回滚，仍在服务")
+_BAD_AND_SERVES = ("{new} is bad and still serves", "{new} 有问题，且仍在服务")
+_EVENTS_ALONE = {
+    "preparing": ("{new} has all calls", "{new} 承接了全部调用"),
+    "watching": ("comparing {new} with the time before it", "正在比较 {new} 与它上线之前"),
+    "withdrawn": ("{new} cannot be withdrawn", "无法撤回 {new} 的流量"),
+}
+"""How the list of events announces a state while no old instance is healthy."""
+_SHARED = {
+    "withdrawn": ("the whole service is worse than before {new}", "整个服务比 {new} 上线前更差"),
+    "reverting": (
+        "the whole service recovered without {new}, and got worse again with it",
+        "撤回 {new} 后整个服务恢复了，重试时又再次变差",
+    ),
+}
+_UNJUDGED = {
+    "no-baseline": (
+        "there was nothing to compare with, so {new} was not judged",
+        "没有可比较的数据，因此 {new} 未经评判",
+    ),
+    "few-calls": (
+        "too few calls came for a decision, so {new} was not judged",
+        "调用太少，不足以判定，因此 {new} 未经评判",
+    ),
+    "no-counts": (
+        "call counts were unavailable, so {new} was not judged",
+        "读不到调用统计，因此 {new} 未经评判",
+    ),
+    "forced": ("a person advanced it, so {new} was not judged", "已手动推进，因此 {new} 未经评判"),
+}
 _CAUSES: dict[Cause, tuple[str, str]] = {
     "": ("", ""),
     "failing": ("{new} fails more calls than {old}", "{new} 的失败调用多于 {old}"),
@@ -141,6 +171,35 @@ _WAITS: dict[Wait, tuple[str, str]] = {
     ),
 }
 _LACKS = {
+    "both": (
+        "the whole service looks worse than before {new}, so the step waits",
+        "整个服务看起来比 {new} 上线前更差，这一步会继续等待",
+    ),
+    "recovery": (
+        "waiting to see whether the service recovers without {new}",
+        "正在观察撤回 {new} 后服务是否恢复",
+    ),
+    "unrecovered": (
+        (
+            "the service has not recovered without {new}. This is an outage, or {new} has done "
+            "lasting damage. The rollout continues after a recovery. To continue now, with the "
+            "present state as the baseline, run `ss-govern rollout promote`"
+        ),
+        (
+            "撤回 {new} 后服务仍未恢复。这可能是一次故障，也可能是 {new} 造成了持续的损害。"
+            "服务恢复后发布会继续。要以当前状态为基线立即继续，请执行 `ss-govern rollout promote`"
+        ),
+    ),
+    "harmed-again": (
+        (
+            "the whole service has got worse in three tries of {new}, so it is not tried again. "
+            "Run `ss-govern rollout abort`, or accept this with `ss-govern rollout promote`"
+        ),
+        (
+            "{new} 的三次尝试都伴随整个服务变差，因此不再重试。"
+            "请执行 `ss-govern rollout abort`，或用 `ss-govern rollout promote` 接受这一状况"
+        ),
+    ),
     "ejected": (
         "callers have ejected {old}, so the step waits until both versions can be compared again",
         "调用方摘除了 {old}，这一步会等到两个版本能够再次比较",
@@ -190,8 +249,8 @@ _STOP_THEM = (
     "请立即停止 {new} 的实例，因为它们只要还在运行就会继续处理任务",
 )
 _ALONE = (
-    "{old} has no healthy instance, so {new} gets all calls and cannot be compared",
-    "{old} 没有健康实例，全部调用都到了 {new}，无法比较",
+    "{old} has no healthy instance, so {new} gets all calls",
+    "{old} 没有健康实例，全部调用都到了 {new}",
 )
 _KEPT_OUT = (
     (
@@ -258,8 +317,8 @@ _WARNINGS = {
         "只有 {detail} 个程序报告该配置项的版本：评判假定其他实例收到版本后即会采用",
     ),
     "alone": (
-        "no old instance is healthy, so {new} will be promoted without a comparison once it is up",
-        "没有健康的旧实例，因此不评判 {new}：就绪后即全量发布",
+        "no old instance is healthy, so {new} is judged by the time before, with no way back",
+        "没有健康的旧实例，因此 {new} 无法回滚，只能与此前的调用比较",
     ),
     "rejected": (
         (
@@ -344,7 +403,8 @@ def page_of(key: ServiceKey) -> str:
 
 def state(rollout: Rollout | RolloutEvent, language: int = 0) -> str:
     """Name a state."""
-    return _STATES[rollout.state][language]
+    is_serving = isinstance(rollout, Rollout) and rollout.still_serves
+    return (_STILL_SERVES if is_serving else _STATES[rollout.state])[language]
 
 
 def new_name(rollout: Rollout, language: int = 0) -> str:
@@ -379,23 +439,44 @@ def steps(rollout: Rollout, language: int = 0) -> list[str]:
 def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
     """Say why an event happened; empty if it followed the plan."""
     text = _filled(_SIGNS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
-    if event.new_on_route is not None and not event.new_on_route.signs and event.sign == "4xx":
+    if event.is_shared:
+        text = _filled(_SHARED[event.state], rollout, language, "")
+    elif event.new_on_route is not None and not event.new_on_route.signs and event.sign == "4xx":
         text = _filled(_LOST_ROUTE, rollout, language, event.route)
     elif event.route:
         text += _ON_ROUTE[language].format(event.route)
     if event.sign:
         text += (f" (sign: {event.sign})", f"（迹象：{event.sign}）")[language]
-    elif rollout.is_alone and event.state == "retiring" and not text:
-        text = ("there was nothing to compare with", "没有可比较的版本")[language]
+    elif event.state == "retiring" and not text and (why := why_unjudged(rollout)):
+        text = _filled(_UNJUDGED[why], rollout, language, "")
     if event.by and language:
         return f"{text}（{event.by}）" if text else event.by
     return f"{text} by {event.by}".lstrip() if event.by else text
 
 
+def why_unjudged(rollout: Rollout) -> str:
+    """Return why a promoted version was not judged. Older nodes stored no reason."""
+    is_unjudged = rollout.is_alone and rollout.baseline is None
+    return rollout.unjudged or "no-baseline" * is_unjudged
+
+
+def _serving(happened: RolloutEvent) -> tuple[str, str]:
+    """Name the outcome of a rollback that has no old instance to go to."""
+    return _BAD_AND_SERVES if happened.cause in ("failing", "slow", "alarm") else _STILL_SERVES
+
+
+def _maybe_alone(happened: RolloutEvent) -> tuple[str, str] | None:
+    if not happened.is_alone:
+        return None
+    is_verdict = happened.state == "reverting"
+    return _serving(happened) if is_verdict else _EVENTS_ALONE.get(happened.state)
+
+
 def event(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
     """Say what happened, why, and on what counts."""
-    has_passed = happened.state == "preparing" and happened.new is not None
+    has_passed = happened.state == "preparing" and happened.new is not None and not happened.cause
     texts = _PASSED if has_passed else _EVENTS.get(happened.state, _STATES[happened.state])
+    texts = _maybe_alone(happened) or texts
     return _explained(_filled(texts, rollout, language, ""), rollout, happened, language)
 
 
@@ -403,7 +484,8 @@ def change(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
     """Describe a move of the traffic for the list of changes."""
     what = (f"{happened.percent:g}% of the traffic", f"{happened.percent:g}% 的流量")[language]
     if happened.state != "shifting":
-        what = _OUTCOMES.get(happened.state, _STATES[happened.state])[language]
+        texts = _maybe_alone(happened) or _OUTCOMES.get(happened.state, _STATES[happened.state])
+        what = _filled(texts, rollout, language, "")
     reason = _cause(rollout, happened.model_copy(update={"by": ""}), language)
     return (", ", "，")[language].join(filter(None, (title(rollout, language), what, reason)))
 
@@ -434,6 +516,10 @@ def kept_out(rollout: Rollout, language: int = 0) -> str:
 def stall(rollout: Rollout, language: int = 0) -> str:
     """Say that a rollout does not get on by itself."""
     name, share = title(rollout, language), f"{rollout.percent:g}%"
+    if rollout.still_serves and rollout.verdict:
+        return change(rollout, rollout.verdict.model_copy(update={"is_alone": True}), language)
+    if rollout.awaits_recovery:
+        return change(rollout, next(e for e in reversed(rollout.events) if e.is_shared), language)
     if rollout.waits_for in ("counts", "calls", "doubt"):
         return (f"{name} cannot be judged at {share}", f"{name} 在 {share} 时无法评判")[language]
     return (f"{name} is stalled at {share}", f"{name} 停在了 {share}")[language]
@@ -475,7 +561,8 @@ def waiting(rollout: Rollout, language: int = 0) -> str:
     elif rollout.waits_for == "doubt" and rollout.waits_detail:
         texts = _ROUTE_IN_DOUBT
     elif rollout.waits_for == "time":
-        texts = _TIMES.get(rollout.state, _TIMES["retiring"])
+        is_judging = rollout.is_alone and rollout.state == "watching"
+        texts = _TIMES.get("judging" if is_judging else rollout.state, _TIMES["retiring"])
     elif rollout.state in _ENDS and not (
         rollout.is_over and (rollout.is_tidy or rollout.plan.config)
     ):
@@ -483,9 +570,18 @@ def waiting(rollout: Rollout, language: int = 0) -> str:
     return _filled(texts, rollout, language, rollout.waits_detail).rstrip()
 
 
-def counts(rollout: Rollout, new: CallSummary, old: CallSummary, language: int = 0) -> str:
-    """Give the counts of both versions in one line."""
-    other = old_side(rollout, old, language)
+def counts(
+    rollout: Rollout,
+    new: CallSummary,
+    old: CallSummary,
+    language: int = 0,
+    *,
+    is_shared: bool = False,
+) -> str:
+    """Give the counts of both versions, or of the whole service now and before, in one line."""
+    names = new_name(rollout, language), old_side(rollout, old, language)
+    if is_shared:
+        names = (("The service", "before"), ("整个服务", "此前"))[language]
     comma, colon, semicolon = ((", ", ": ", "; "), ("，", "：", "；"))[language]
 
     def figures(e: CallSummary) -> str:
@@ -495,7 +591,7 @@ def counts(rollout: Rollout, new: CallSummary, old: CallSummary, language: int =
         found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
         return comma.join([*found, *sign_counts(e, language)])
 
-    sides = (new_name(rollout, language), new), (other, old)
+    sides = zip(names, (new, old), strict=True)
     return semicolon.join(f"{name}{colon}{figures(each)}" for name, each in sides)
 
 
@@ -508,7 +604,7 @@ def old_side(rollout: Rollout, old: CallSummary, language: int = 0) -> str:
 def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
     """Say what so few calls could not have shown."""
     name, share = new_name(rollout, language), f"{100 * new.failing_at_most:.2g}"
-    if rollout.is_alone or (rollout.is_worker and not new.calls):
+    if (rollout.is_alone or rollout.is_worker) and not new.calls:
         return ""
     if new.failing_at_most > 0.9 and new.failed < new.calls / 2 + 1:
         texts = (
@@ -529,7 +625,8 @@ def outcome(rollout: Rollout, language: int = 0) -> str:
     """Say how a decided rollout has ended, and why."""
     verdict = rollout.verdict
     assert verdict is not None, "only decided rollouts have an outcome"
-    return _explained(_OUTCOMES[verdict.state][language], rollout, verdict, language)
+    texts = _serving(verdict) if rollout.still_serves else _OUTCOMES[verdict.state]
+    return _explained(_filled(texts, rollout, language, ""), rollout, verdict, language)
 
 
 def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: int) -> str:
@@ -540,7 +637,7 @@ def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: in
         on_route = counts(rollout, happened.new_on_route, happened.old_on_route, language)
         parts.append(("On that route, {}", "该路由上，{}")[language].format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):
-        parts.append(counts(rollout, new, old, language))
+        parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared))
     return (". ", "。")[language].join(parts)
 
 

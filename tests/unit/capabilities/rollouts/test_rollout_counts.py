@@ -64,7 +64,7 @@ def test_every_sign_reaches_its_version_once(stores: Stores) -> None:
     ]
     logs = [pb.ReportedLog(time_us=1000 * AT_MS, severity=each) for each in (13, 17, 21)]
     stores.send("report", report("orders", instance="b#7", version="v2", calls=own, logs=logs))
-    _, new, old, _ = judged(stores)
+    _, new, old, _, _ = judged(stores)
     assert (new.total, old.total, old.signs) == (7, 50, {})
     of_callers = {"4xx": 7, "ejected": 1, "waiting": 4}
     assert new.signs == {**of_callers, "dependencies": 6, "error-logs": 2, "logs": 3}
@@ -92,7 +92,9 @@ def test_lanes_and_copies_take_no_part(stores: Stores) -> None:
 def test_a_cohort_has_the_signs_of_its_instances(stores: Stores) -> None:
     listed = [Instance(name, name, 80) for name in "ab"]
     stores.send("report", report("web", attempts=[made(5, "a", "", 4), made(6, "b", "")]))
-    _, new, old, _ = judged(stores, *listed, plan=RolloutPlan(config="x"), cohort=["a"], percent=50)
+    _, new, old, _, _ = judged(
+        stores, *listed, plan=RolloutPlan(config="x"), cohort=["a"], percent=50
+    )
     assert (new.total, new.signs, old.total, old.signs) == (5, {"4xx": 5}, 6, {})
 
 
@@ -101,7 +103,7 @@ def test_an_older_collector_still_gives_the_calls(
 ) -> None:
     monkeypatch.delitem(QUERIES, VersionsQuery.kind)
     stores.send("report", report("web", attempts=[made(5, "b", "v2", 5)]))
-    _, new, _, routes = judged(stores)
+    _, new, _, routes, _ = judged(stores)
     assert (new.total, new.failed, new.signs, routes) == (5, 5, {}, None)
     monkeypatch.delitem(QUERIES, SignsQuery.kind)
     new = judged(stores).new
@@ -139,7 +141,7 @@ def test_spans_count_304_as_a_success_and_a_message_as_a_job(stores: Stores) -> 
     ]
     job = span(5, {"messaging.system": "kafka", "messaging.destination": "mail"}, at_ms=AT_MS)
     stores.send("traces", spans_of("orders", *served, job, resource={"service.version": "v2"}))
-    _, new, _, routes = judged(stores)
+    _, new, _, routes, _ = judged(stores)
     assert (new.total, new.count("3xx"), new.count("jobs")) == (4, 1, 1)
     assert {key: each.new.count("3xx") for key, each in (routes or {}).items()} == {
         "/": 1,
@@ -166,9 +168,9 @@ def test_what_a_proxy_has_apportioned_is_not_judged(stores: Stores, fields: Any)
     listed = [Instance(name, name, 80) for name in "ab"]
     attempts = [made(50, "a", "v1"), made(3, "b", "v2", 4), made(2, "b", "v2", 5)]
     stores.send("report", report("gateway", calls=[on("/x", 3, "v2", 4)], attempts=attempts))
-    _, new, _, routes = judged(stores, *listed, **fields)
+    _, new, _, routes, _ = judged(stores, *listed, **fields)
     assert (new.total, new.failed, new.signs, new.latencies, routes) == (5, 2, {}, {}, {})
-    _, new, _, routes = judged(stores, *listed)
+    _, new, _, routes, _ = judged(stores, *listed)
     assert (new.count("4xx"), list(routes or ())) == (3, ["/x"])
 
 

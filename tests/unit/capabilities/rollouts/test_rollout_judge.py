@@ -16,6 +16,7 @@ from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import TelemetryObserver
 from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rollouts.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.transitions import Seen
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 
 Answers = Mapping[str, str]
@@ -54,7 +55,7 @@ class Release:
             self._intervals.append(interval())
             self.now_ms += 10_000
             if self.rollout.state != "proposed":
-                seen = machine.Seen(self.now_ms, 1, 1, None, self._intervals)
+                seen = Seen(self.now_ms, 1, 1, None, self._intervals)
                 machine.advance(self.rollout, seen)
             stored = self.rollout.model_dump_json(exclude_defaults=True)
             self.rollout = Rollout.model_validate_json(stored)

@@ -12,12 +12,13 @@ from typing import Any
 import pytest
 
 from ssgovern import Instance
-from ssgovern.capabilities.rollouts import machine, observing, steering, wording
+from ssgovern.capabilities.rollouts import baseline, machine, observing, steering, verdicts, wording
 from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutWarning
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rollouts.tally import Calls
+from ssgovern.capabilities.rollouts.transitions import Seen
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
 from ssgovern.capabilities.rules.language.model import RouteRule
@@ -53,7 +54,7 @@ class Run:
             self._calls.append(Interval(self.now_ms, *sides))
             self.now_ms += 10_000
             fields = {"new": 2, "old": 2, "behind": None, "counts": self._calls} | seen
-            machine.advance(rollout, machine.Seen(self.now_ms, **fields))
+            machine.advance(rollout, Seen(self.now_ms, **fields))
             assert all(wording.waiting(rollout, each) is not None for each in (0, 1))
         return rollout.state, rollout.percent
 
@@ -137,7 +138,7 @@ def test_the_judge_runs_while_a_step_waits(how: str) -> None:
 def test_lost_instances_are_a_strike_unless_the_old_version_lost_some_too() -> None:
     run = Run()
     run.wait(40)
-    seen = machine.Seen(run.now_ms, new=0, old=1)
+    seen = Seen(run.now_ms, new=0, old=1)
     machine.advance(run.rollout, seen)
     assert run.causes() == []
     machine.advance(run.rollout, seen._replace(old=2))
@@ -186,13 +187,6 @@ def test_the_loser_keeps_running_while_the_winner_has_no_instance(
         gone = {}
     assert run.wait(80, **gone)[0] == leaving
     assert run.wait(30, **gone)[0] == end
-
-
-def test_a_step_holds_while_the_old_version_has_no_instance() -> None:
-    run = Run()
-    assert run.wait(200) == ("judging", 25)
-    assert run.wait(1_000, FAILING, Calls(), old=0) == ("judging", 25)
-    assert "v2 gets all calls" in wording.waiting(run.rollout)
 
 
 def test_a_slow_spell_before_the_first_share_does_not_excuse_a_slow_version() -> None:
@@ -388,7 +382,130 @@ def test_without_an_old_version_only_instances_are_awaited(old: int, wanted: Any
     run.rollout.is_alone = True
     assert run.wait(100, new=1, old=0) == ("preparing", 0)
     assert run.rollout.wanted_new == 2
-    assert run.wait(40, old=old) == wanted
+    assert run.wait(40, old=old, before=[]) == wanted
+
+
+# --- the baseline --------------------------------------------------------------------------
+
+
+def earlier(*spells: tuple[int, Calls, Calls]) -> list[Interval] | None:
+    """Return the baseline in a history, given as seconds with the new and the old calls."""
+    calls = [(new, old) for seconds, new, old in spells for _ in range(seconds // 10)]
+    history = [Interval(1_000_000 - 10_000 * (len(calls) - n), *e) for n, e in enumerate(calls)]
+    return baseline.before_change(history, is_all=True)
+
+
+SOUND = earlier((600, Calls(), showing(1_000)))
+SLOWED = Calls(500, 0, {160.0: 500})
+
+
+def test_the_baseline_ends_before_the_first_call_of_a_version_that_was_deployed_first() -> None:
+    beside, gap = (60, FAILING, FAILING), (20, Calls(), FAILING)
+    found = earlier((300, Calls(), WELL), beside, gap, beside, (100, FAILING, Calls()))
+    assert [each.old for each in found or ()] == [WELL] * 30
+    assert baseline.before_change([Interval(0, WELL, WELL)], is_all=False) is None
+
+
+@pytest.mark.parametrize("plan", [{}, {"config": "orders.yaml"}])
+@pytest.mark.parametrize("harmed", [FAILING, SLOWED, SIGNS["4xx"]])
+def test_a_version_that_harms_both_is_rolled_back(harmed: Calls, plan: Any) -> None:
+    run = Run(**plan)
+    for _ in range(60):
+        calls = harmed if run.rollout.percent else WELL
+        run.wait(10, calls, calls, before=SOUND)
+    assert run.rollout.state == "rolled-back"
+    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 5]
+    assert "the whole service recovered without" in wording.outcome(run.rollout)
+    assert "before: 0 of 60000 calls failed" in wording.outcome(run.rollout)
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_an_outage_holds_a_rollout_until_it_ends_or_a_person_accepts_it(is_accepted: bool) -> None:
+    run = Run()
+    assert run.wait(3_000, FAILING, FAILING, before=SOUND) == ("withdrawn", 0)
+    assert machine.is_stalled(run.rollout, run.now_ms)
+    assert "has not recovered without v2" in wording.waiting(run.rollout)
+    assert "the whole service is worse" in wording.stall(run.rollout)
+    if is_accepted:
+        run.obey("promote")
+    calls = FAILING if is_accepted else WELL
+    assert run.wait(1_500, calls, calls) == ("done", 100)
+
+
+def test_harm_that_ends_late_blames_nobody_but_is_not_repeated_for_ever() -> None:
+    run = Run()
+    for _ in range(3):
+        assert run.wait(200, FAILING, FAILING, before=SOUND) == ("withdrawn", 0)
+        run.wait(80)
+    assert run.wait(1_000) == ("withdrawn", 0)
+    assert "three tries" in wording.waiting(run.rollout)
+    assert machine.is_stalled(run.rollout, run.now_ms)
+
+
+def test_neither_a_failing_old_version_nor_twice_the_traffic_withdraws_the_new_one() -> None:
+    busy = Calls(1_000, 0, {160.0: 1_000})
+    for calls in ((WELL, FAILING), (busy, busy)):
+        run = Run()
+        assert run.wait(400, *calls, before=SOUND) == ("judging", 50)
+        assert run.causes() == []
+
+
+def left_alone(how: str) -> Run:
+    run = Run()
+    if how == "deployed first":
+        run.rollout.is_alone = True
+    else:
+        run.wait({"replaced in place": 200, "scaled away in the watch": 600}[how], before=SOUND)
+    return run
+
+
+@pytest.mark.parametrize("how", ["deployed first", "replaced in place", "scaled away in the watch"])
+def test_without_an_old_instance_the_baseline_judges(how: str) -> None:
+    run = left_alone(how)
+    assert run.wait(700, WELL, Calls(), old=0, before=SOUND) == ("done", 100)
+    assert "not judged" not in wording.outcome(run.rollout)
+
+    run = left_alone(how)
+    assert run.wait(200, FAILING, Calls(), old=0, before=SOUND)[0] == "reverting"
+    rollout = run.rollout
+    assert rollout.verdict is not None
+    said = wording.event(rollout, rollout.verdict), wording.change(rollout, rollout.verdict)
+    for text in (*said, wording.outcome(rollout), wording.stall(rollout)):
+        assert "v2 is bad and still serves" in text
+    assert verdicts.notes(rollout)[0].startswith("Deploy v1 again")
+    assert (run.wait(120), rollout.kept_out) == (("rolled-back", 0), ["v2"])
+
+
+def test_the_old_version_gets_the_calls_if_it_returns_before_the_verdict() -> None:
+    run = left_alone("deployed first")
+    assert run.wait(60, WELL, Calls(), old=0, before=SOUND) == ("watching", 100)
+    assert '"v2"' not in steering.route_text(run.rollout)
+    assert run.wait(40) == ("judging", 5)
+
+
+def test_a_hotfix_that_is_no_worse_than_a_broken_predecessor_passes() -> None:
+    run, broken = (
+        left_alone("deployed first"),
+        earlier((540, Calls(), WELL), (60, Calls(), FAILING)),
+    )
+    assert run.wait(300, FAILING, Calls(), old=0, before=broken) == ("done", 100)
+    assert (run.rollout.unjudged, run.rollout.kept_out) == ("", ["v1"])
+
+
+@pytest.mark.parametrize("seen", [{"before": []}, {"before": SOUND}, {"blind": "no collector"}])
+def test_a_version_that_was_not_judged_keeps_nobody_out(seen: Any) -> None:
+    run = left_alone("deployed first")
+    assert run.wait(700, Calls(), Calls(), old=0, **seen) == ("done", 100)
+    assert "not judged" in wording.outcome(run.rollout)
+    assert run.rollout.kept_out == []
+
+
+def test_losing_the_old_version_does_not_skip_a_confirmation() -> None:
+    run = Run(steps=[5, "confirm"])
+    run.wait(60, before=SOUND)
+    assert run.wait(1_000, WELL, Calls(), old=0, before=SOUND) == ("watching", 100)
+    run.obey("promote")
+    assert run.wait(30, old=0) == ("done", 100)
 
 
 # --- steering ------------------------------------------------------------------------------
@@ -538,7 +655,9 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
         check=True,
     )
     found = {each["setting"]: each["ours"] for each in map(json.loads, done.stdout.splitlines())}
-    assert [each["rolled_back"] for each in found.values()][:7] == [0] * 7
+    assert [each["rolled_back"] for each in found.values()][:8] == [0] * 8
+    assert [each["stalled"] for each in found.values()][:8] == [0] * 8
+    assert found["makes both fail 40 %"]["rolled_back"] >= 0.99
     assert found["fails 5 %"]["rolled_back"] >= 0.99
     assert found["fails every call"]["p95_s"] <= 45
     assert max(each["p95_s"] for name, each in found.items() if "always" in name) <= 60

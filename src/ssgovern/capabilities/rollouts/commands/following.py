@@ -12,7 +12,7 @@ from datetime import datetime
 import click
 
 from ssgovern.capabilities.rollouts import limits, signs, verdicts, wording
-from ssgovern.capabilities.rollouts.model import PROMOTED, Rollout, RolloutEvent
+from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, Rollout, RolloutEvent
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
@@ -93,7 +93,8 @@ def _state(rollout: Rollout) -> Cell:
 
 
 def _event_line(rollout: Rollout, event: RolloutEvent) -> str:
-    return f"{_time(event.time_ms)}  {event.percent:>4g}%  {wording.event(rollout, event)}"
+    percent = ALL if event.is_alone else event.percent
+    return f"{_time(event.time_ms)}  {percent:>4g}%  {wording.event(rollout, event)}"
 
 
 def show(target: Target, rollout: Rollout) -> None:
@@ -104,11 +105,12 @@ def show(target: Target, rollout: Rollout) -> None:
     steps = wording.steps(rollout)
     if not rollout.is_decided:
         steps[rollout.step] = f"[{steps[rollout.step]}]"
+    percent = ALL if rollout.serves_alone else rollout.percent
     facts: dict[str, str | Cell] = {
         "service": f"{rollout.service}, {wording.title(rollout)}",
         "state": _state(rollout),
         "steps": " > ".join(steps),
-        "traffic": f"{rollout.percent:g}% to {wording.new_name(rollout)}",
+        "traffic": f"{percent:g}% to {wording.new_name(rollout)}",
         "outcome": wording.outcome(rollout) if rollout.verdict else "",
         "next": wording.waiting(rollout),
         "ignored": ", ".join(rollout.plan.ignore),
@@ -172,8 +174,11 @@ async def follow(client: RolloutClient, target: Target, rollout: Rollout, script
         click.echo(
             visible(f"{rollout.service}, {wording.title(rollout)}: {wording.outcome(rollout)}")
         )
-    for line in verdicts.notes(rollout) if rollout.state == "done" else ():
+    is_stopped = script and rollout.is_worker and rollout.state == "rolled-back"
+    for line in () if is_stopped else verdicts.notes(rollout):
         note(line)
+    if rollout.still_serves:
+        return EXIT_FAILED
     if rollout.plan.to in rollout.kept_out:
         note(f"kept out: {wording.kept_out(rollout)}", "dim")
     if not script and (left := wording.waiting(rollout)):
@@ -224,7 +229,8 @@ async def _until_over(client: RolloutClient, rollout: Rollout, scaler: _Scaler) 
                 raise click.ClickException(f"{failure}; {wording.outcome(rollout)}")
             note(f"{failure}: aborting", "bad")
             await client.ask("command", {"command": "abort", "number": number})
-        elif rollout.is_over:
+        # A job must end, so that its pipeline can bring the old version back.
+        elif rollout.is_over or (rollout.still_serves and rollout.waits_for == "winner"):
             return rollout
         rollout = await _again(client, number)
 

@@ -81,7 +81,7 @@ def _waiting(function: Callable[P, T]) -> Callable[P, T]:
         "leave $ROLLOUT_INSTANCES instances of $ROLLOUT_VERSION of $ROLLOUT_SERVICE running, and "
         "be safe to repeat.",
     )(function)
-    text = "Show progress until the rollout ends. Exit with 0 if promoted, and 1 if rolled back."
+    text = "Show progress until the rollout ends. Exit with 0 if promoted, and 1 otherwise."
     return click.option("--wait", is_flag=True, help=text)(function)
 
 

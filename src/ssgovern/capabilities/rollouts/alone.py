@@ -1,0 +1,113 @@
+"""A rollout without a healthy old instance, as after a rolling update or a crash. Pure."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.rollouts import baseline, limits
+from ssgovern.capabilities.rollouts.evidence import (
+    QUIET_STEPS,
+    STALLED_MS,
+    has_incoming_calls,
+    has_struck,
+    lacks,
+)
+from ssgovern.capabilities.rollouts.model import (
+    ALL,
+    Rollout,
+)
+from ssgovern.capabilities.rollouts.transitions import (
+    PAUSE_MS_MIN,
+    Seen,
+    add_kept_out,
+    aligned,
+    await_instances,
+    decide,
+    enter,
+    prepare,
+    reset_judge,
+    wait,
+)
+
+_ALONE_MS = 2 * limits.ROLLOUT_INTERVAL_MS
+"""Old instances that return within this time have only restarted."""
+
+
+def had_share(rollout: Rollout) -> bool:
+    """Whether the rollout has given the new version calls beside the old one."""
+    return any(each.state == "shifting" for each in rollout.events)
+
+
+def is_left_alone(rollout: Rollout, now_ms: int) -> bool:
+    """Whether the new instances have replaced the old ones before they had won."""
+    is_struck_worker = rollout.is_worker and rollout.strikes
+    if not rollout.serves_alone or rollout.percent == ALL or is_struck_worker:
+        rollout.alone_since_ms = 0
+        return False
+    rollout.alone_since_ms = rollout.alone_since_ms or now_ms
+    return now_ms - rollout.alone_since_ms >= _ALONE_MS
+
+
+def go_alone(rollout: Rollout, now_ms: int) -> None:
+    """Skip the remaining steps, but not the decision of a person."""
+    steps = rollout.plan.steps
+    rollout.is_on_hold |= "confirm" in steps[rollout.step :]
+    rollout.is_alone, rollout.percent, rollout.needed = True, ALL, 0
+    prepare(rollout, len(steps) - 1, now_ms)
+
+
+def proceed_alone(rollout: Rollout, seen: Seen) -> None:
+    """Callers use the new version anyway, and only the time before can judge it."""
+    now_ms, plan = seen.now_ms, rollout.plan
+    is_forced = not plan.watch_s and any(each.cause == "promoted" for each in rollout.events)
+    if rollout.state == "starting" and seen.behind is not None:
+        wait(rollout, *seen.behind)
+    elif rollout.state == "starting":
+        prepare(rollout, len(plan.steps) - 1, now_ms)
+    elif seen.old and (rollout.percent or seen.new >= rollout.wanted_new):
+        rollout.is_alone, rollout.percent, rollout.alone_since_ms = False, 0, 0
+        rollout.old_instances = rollout.wanted_old = max(seen.old, rollout.old_instances)
+        reset_judge(rollout, now_ms)
+        prepare(rollout, rollout.step if is_forced else 0, now_ms)
+    elif rollout.state == "watching":
+        _watch_alone(rollout, seen)
+    elif seen.new and seen.before and not is_forced:
+        from_ms = now_ms + (PAUSE_MS_MIN if rollout.strikes else 0)
+        calls = rollout.tally.warming_calls
+        rollout.tally = baseline.tally_against(seen.before, aligned(from_ms))
+        rollout.tally.earlier_calls, rollout.step_from_calls = calls, 0
+        rollout.has_calls |= any(map(has_incoming_calls, seen.before))
+        rollout.percent, rollout.shifted_ms = ALL, from_ms
+        enter(rollout, "watching", now_ms)
+    elif seen.new < rollout.wanted_new:
+        await_instances(rollout, now_ms)
+    elif is_forced or seen.before is not None:
+        _end_alone(rollout, now_ms, "forced" if is_forced else "no-baseline")
+    elif seen.blind and now_ms - rollout.since_ms >= 1000 * plan.step_s:
+        _end_alone(rollout, now_ms, "no-counts")
+    elif seen.blind:
+        wait(rollout, "counts", seen.blind)
+
+
+def _watch_alone(rollout: Rollout, seen: Seen) -> None:
+    now_ms, plan = seen.now_ms, rollout.plan
+    if has_struck(rollout, seen):
+        return
+    deadline_ms = rollout.shifted_ms + 1000 * max(plan.watch_s, QUIET_STEPS * plan.step_s)
+    lacking = lacks(rollout, seen.doubtful if had_share(rollout) else None)
+    if seen.new < rollout.wanted_new:
+        await_instances(rollout, now_ms)
+    elif lacking is None:
+        _end_alone(rollout, now_ms, "")
+    elif now_ms >= deadline_ms + STALLED_MS:
+        _end_alone(rollout, now_ms, "no-counts" if seen.blind else "few-calls")
+    else:
+        wait(rollout, *lacking)
+
+
+def _end_alone(rollout: Rollout, now_ms: int, unjudged: str) -> None:
+    if rollout.is_on_hold:
+        return
+    rollout.unjudged = unjudged
+    decide(rollout, "retiring", now_ms)
+    if not (unjudged or had_share(rollout)):
+        # The version that a hotfix replaces is the likeliest to be restarted.
+        add_kept_out(rollout, rollout.old_versions)

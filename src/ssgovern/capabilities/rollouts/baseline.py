@@ -1,0 +1,202 @@
+"""Freezes the calls from before a change, and compares the whole service with them. Pure.
+
+Side by side, a version that harms the old one too looks sound. A baseline sees that harm, but
+cannot tell it from an outage. So only gross harm counts here, and `evidence` blames a version only
+if the harm ends with its traffic and returns with it (ADR 83).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from ssgovern.capabilities.rollouts import judge, limits, signs
+from ssgovern.capabilities.rollouts.intervals import (
+    SLOW_WHILE_COLD,
+    Circumstances,
+    Interval,
+    slower_than,
+    traded,
+)
+from ssgovern.capabilities.rollouts.signs import Comparison, Floors, Side, Sign, SignName
+from ssgovern.capabilities.rollouts.tally import Baseline, Calls, CallSum, Tally
+
+_INTERVALS_MAX = limits.ROLLOUT_BASELINE_MS // limits.ROLLOUT_INTERVAL_MS
+_INTERVALS_MIN = 6
+"""A shorter time between calls of the new version is only a gap in its small share."""
+_CALLS_MIN = 20
+_FLOORS = {"failing": 0.05, "slow": 0.2}
+"""The share of all calls that is gross harm. For the other signs, it is half."""
+_SIGNS: dict[SignName, Sign] = {
+    each.name: each._replace(
+        floors=Floors(baseline=_FLOORS.get(each.name, 0.5)),
+        below_floor=signs.FADING,
+        grave_calls=0,
+        is_per_instance=False,
+    )
+    for each in signs.SIGNS
+    if each.name != "ejected"
+}
+_DOUBT = 3.0
+_BUSIER = 1.5
+"""With this many times its earlier calls, a service may be slow without anybody's fault."""
+_RECOVERED_MS = 2 * limits.ROLLOUT_INTERVAL_MS
+
+
+# --- freezing ------------------------------------------------------------------------------
+
+
+def before_change(history: Sequence[Interval], *, is_all: bool) -> list[Interval] | None:
+    """Return the last intervals in which only the old version had calls, oldest first.
+
+    Returns None if earlier intervals are needed, unless `is_all` says that there are none.
+    """
+    found: list[Interval] = []
+    for each in reversed(history):
+        if each.new.total and len(found) >= _INTERVALS_MIN:
+            break
+        if each.new.total:
+            found.clear()
+        elif found or each.old.total:
+            found.insert(0, each)
+        if len(found) == _INTERVALS_MAX:
+            break
+    else:
+        if not is_all:
+            return None
+    while found and not found[0].old.total:
+        del found[0]
+    return _since_breakdown(found) if _sum(found).calls >= _CALLS_MIN else []
+
+
+def _since_breakdown(intervals: list[Interval]) -> list[Interval]:
+    """Keep only the end if the service was broken then, since a hotfix must be judged by that."""
+    for length in (2, 6, 18):
+        earlier, last = frozen(intervals[:-length]), _sum(intervals[-length:])
+        if min(earlier.before.calls, last.calls) >= _CALLS_MIN and any(
+            signs.mean(_evidence(earlier, each, last, length)) >= _DOUBT for each in _SIGNS.values()
+        ):
+            return intervals[-length:]
+    return intervals
+
+
+def frozen(before: Sequence[Interval]) -> Baseline:
+    """Return the baseline of what `before_change` has found."""
+    return Baseline(
+        before=_sum(before),
+        intervals=len(before),
+        has_signs=all(each.old.signs is not None for each in before),
+        through_ms=before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS if before else 0,
+    )
+
+
+def tally_against(before: Sequence[Interval], from_ms: int) -> Tally:
+    """Return a tally that compares the calls from `from_ms` on with these, route by route too."""
+    tally = Tally(baseline_until_ms=before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS)
+    for each in before:
+        judge.add(tally, each, Circumstances())
+    tally.through_ms = max(tally.through_ms, from_ms)
+    return tally
+
+
+def renewed(baseline: Baseline) -> Baseline:
+    """Return a baseline for which the harm since the withdrawal is normal."""
+    return Baseline(
+        before=baseline.harmed,
+        intervals=baseline.harmed_intervals,
+        has_signs=baseline.has_signs,
+        through_ms=baseline.through_ms,
+    )
+
+
+def _sum(intervals: Sequence[Interval]) -> CallSum:
+    return CallSum.of(*(each.of_both() for each in intervals))
+
+
+# --- comparing -----------------------------------------------------------------------------
+
+
+def add(baseline: Baseline, interval: Interval, ignored: Collection[str]) -> None:
+    """Add an interval in which the new version may have calls. Sets `harm` if both are worse."""
+    baseline.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
+    if not (interval.new.total and baseline.before.calls):
+        return
+    if not baseline.scores:
+        baseline.harmed, baseline.harmed_intervals = CallSum(), 0
+    whole = CallSum.of(interval.of_both())
+    for name, sign in _SIGNS.items():
+        evidence = [signs.FADING] * len(signs.GUESSES)
+        if name not in ignored and _hits_both(baseline, sign, interval, whole):
+            evidence = _evidence(baseline, sign, whole, 1)
+        scores = signs.scored(baseline.scores.pop(name, signs.NO_EVIDENCE), evidence)
+        if max(scores) > 1:
+            baseline.scores[name] = scores
+        if signs.mean(scores) >= signs.STRIKE:
+            baseline.harm = baseline.harm or name
+    if baseline.scores:
+        _add_harmed(baseline, whole)
+
+
+def is_in_doubt(baseline: Baseline) -> bool:
+    """Whether the last intervals look like harm to both versions."""
+    return any(signs.mean(each) >= _DOUBT for each in baseline.scores.values())
+
+
+def add_withdrawn(baseline: Baseline, interval: Interval) -> bool:
+    """Add an interval after `harm` was set; return whether the service has recovered."""
+    assert baseline.harm is not None, "only a harmed service can recover"
+    baseline.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
+    sign, whole = _SIGNS[baseline.harm], CallSum.of(interval.of_both())
+    normal, harmful, now = (
+        _share(_side(baseline, sign, each)) for each in (baseline.before, baseline.harmed, whole)
+    )
+    if now > normal + (harmful - normal) / 4:
+        baseline.well_from_ms = baseline.well_calls = 0
+        _add_harmed(baseline, whole)
+        return False
+    baseline.well_from_ms = baseline.well_from_ms or interval.start_ms
+    baseline.well_calls += whole.calls
+    # So many calls would have shown the harm, were it still there.
+    is_sure = baseline.well_calls * (harmful - normal) >= _CALLS_MIN / 2
+    return is_sure and baseline.through_ms - baseline.well_from_ms >= _RECOVERED_MS
+
+
+def _add_harmed(baseline: Baseline, whole: CallSum) -> None:
+    baseline.harmed.add(whole.as_calls())
+    baseline.harmed_intervals += 1
+
+
+def _evidence(baseline: Baseline, sign: Sign, now: CallSum, intervals: int) -> signs.Evidence:
+    expected = intervals * baseline.before.calls / baseline.intervals
+    is_excused = sign.name == "slow" and now.calls > _BUSIER * expected
+    if is_excused or (sign.name in signs.COUNTED and not baseline.has_signs):
+        return [signs.FADING] * len(signs.GUESSES)
+    seen = Comparison(
+        _side(baseline, sign, now),
+        _side(baseline, sign, baseline.before),
+        is_baseline=True,
+        expected=expected,
+        traded=traded(sign, now, baseline.before),
+    )
+    return sign.test(sign, seen) or signs.NO_EVIDENCE
+
+
+def _hits_both(baseline: Baseline, sign: Sign, interval: Interval, whole: CallSum) -> bool:
+    """Whether neither version is spared. Otherwise the comparison side by side decides."""
+
+    def is_hit(calls: Calls) -> bool:
+        side = _side(baseline, sign, CallSum.of(calls))
+        return not side.calls or _share(side) >= share / 2
+
+    share = _share(_side(baseline, sign, whole))
+    return share > 0 and is_hit(interval.new) and is_hit(interval.old)
+
+
+def _side(baseline: Baseline, sign: Sign, calls: CallSum) -> Side:
+    if sign.name != "slow":
+        return Side(calls.calls, 1, calls.bad(sign.name))
+    slow = slower_than(SLOW_WHILE_COLD.limit_ms(baseline.before), calls.latencies)
+    return Side(max(calls.timed, slow), 1, slow)
+
+
+def _share(side: Side) -> float:
+    return side.bad / (side.calls or 1)

@@ -1,0 +1,263 @@
+"""Applies the counts to a rollout: strikes, harm to both versions, and what a step lacks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ssgovern.capabilities.rollouts import baseline, judge, limits, routes
+from ssgovern.capabilities.rollouts.intervals import Circumstances, Interval, Strike
+from ssgovern.capabilities.rollouts.model import (
+    ALARM_WAIT,
+    ALL,
+    Cause,
+    Rollout,
+    Wait,
+)
+from ssgovern.capabilities.rollouts.signs import SignName
+from ssgovern.capabilities.rollouts.tally import Baseline, Calls, Tally
+from ssgovern.capabilities.rollouts.transitions import (
+    Seen,
+    aligned,
+    decide,
+    enter,
+    last_share,
+    wait,
+    withdraw,
+)
+
+_STRIKES_MAX = 2
+QUIET_STEPS = 2.5
+"""A step with few calls widens after this many times its usual length."""
+STALLED_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+"""A step is stalled this long after a quiet one would have widened."""
+_NO_CALLS_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+"""A service counts as a worker if it has received no call for this long since the start."""
+_FIRST_CALLS = 50
+"""A version's first calls load code and fill caches. A small share takes minutes to bring them."""
+_PROMPT_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+"""A recovery that begins later after a withdrawal says nothing about the new version."""
+_WITHDRAWALS_MAX = 3
+"""After so many for harm to both versions, a person decides whether users meet it again."""
+_WORKER_LINES = 10
+"""The ordinary log lines that show that a worker's errors would be seen too."""
+
+
+def lacks(rollout: Rollout, doubtful: tuple[str, str] | None) -> tuple[Wait, str] | None:
+    """Return what the present step lacks to pass, and a detail."""
+    plan, tally = rollout.plan, rollout.tally
+    is_all = rollout.percent == ALL
+    shortest_s = plan.watch_s if is_all and not rollout.is_alone else plan.step_s
+    if not shortest_s:
+        return None
+    # If the service has callers, its calls may only be missing from the counts.
+    has_jobs_or_callers = tally.new.calls or tally.old.calls or rollout.has_callers
+    has_only_logs = rollout.is_worker and not has_jobs_or_callers
+    judged_s = (tally.through_ms - rollout.shifted_ms) / 1000
+    if has_only_logs and tally.new.bad("logs") - tally.new.bad("error-logs") < _WORKER_LINES:
+        return ("calls", "nothing") if 1000 * judged_s >= _NO_CALLS_MS else ("time", "")
+    if judged_s < shortest_s:
+        return "time", ""
+    if tally.is_old_ejected:
+        return "calls", "ejected"
+    if rollout.is_worker and judge.is_idle(tally):
+        return "calls", "idle"
+    # A quiet step may widen, since a wider one sees more calls. The last comparison may not.
+    may_widen = any(each not in ("confirm", ALL) for each in plan.steps[rollout.step + 1 :])
+    is_quiet = may_widen and judged_s >= QUIET_STEPS * plan.step_s
+    has_enough = tally.compared_calls - rollout.step_from_calls >= (1 if is_quiet else plan.calls)
+    # The old version's calls in earlier steps are no comparison for this one.
+    has_old = tally.old.calls if is_quiet else tally.old_seen_ms >= rollout.shifted_ms
+    is_compared = (tally.old.calls or tally.passed.calls) if is_all else has_old
+    if not (is_all or rollout.running_old) or not (has_only_logs or (has_enough and is_compared)):
+        return "calls", ""
+    # A wider step may give an alarm the calls that it needs for a reading.
+    if doubtful and (doubtful[0] == "pending" or not is_quiet):
+        return "calls", ALARM_WAIT + " ".join(doubtful)
+    if rollout.baseline and not rollout.is_alone and baseline.is_in_doubt(rollout.baseline):
+        return "calls", "both"
+    if route := routes.in_doubt(tally, plan.calls):
+        return "doubt", tally.routes[route].name
+    given = _circumstances(rollout)
+    is_suspect = judge.looks_worse(tally, given, rollout.step_from_calls + plan.calls)
+    # Afterwards the baseline has the new version's own calls, and would excuse them.
+    is_suspect |= not may_widen and judge.may_be_slow(tally, given, plan.calls)
+    # The score of a cold start falls only with calls, of which the next step brings more.
+    is_calm = judge.is_calm(tally, plan.calls, ["slow"] if is_quiet else [])
+    return ("doubt", "") if is_suspect or not is_calm else None
+
+
+def has_struck(rollout: Rollout, seen: Seen) -> bool:
+    """Judge the new counts, and withdraw the new version if they speak against it."""
+    now_ms = seen.now_ms
+    strike, tally = None, rollout.tally
+    if seen.counts is not None:
+        if rollout.until_ms - now_ms <= limits.ROLLOUT_LEASE_MS - limits.ROLLOUT_RENEWAL_MS:
+            rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
+        strike, tally = _judged(rollout, seen, seen.counts)
+    sign = None if strike is None else strike.sign
+    cause: Cause = "" if sign is None else "slow" if sign == "slow" else "failing"
+    # A loss that hits the old version too, as a failed machine room does, blames neither.
+    if not cause and seen.new < rollout.needed and seen.old >= _old_needed(rollout):
+        cause = "instances-lost"
+    if not cause:
+        return False
+    rollout.strikes += 1
+    rollout.tally, rollout.stuck = tally, tally.waiting if sign == "silent" else 0
+    if rollout.strikes >= _STRIKES_MAX:
+        decide(rollout, "reverting", now_ms, cause)
+    elif rollout.is_alone:
+        # Nothing can be withdrawn. A second look still tells a hiccup from a fault.
+        enter(rollout, "preparing", now_ms, cause, tally=tally)
+    else:
+        if rollout.percent == ALL:
+            # A baseline cannot tell a bad version from an outage, so compare side by side again.
+            shares = [n for n, each in enumerate(rollout.plan.steps[:-1]) if each != "confirm"]
+            rollout.step = shares[-1] if shares else rollout.step
+        withdraw(rollout, now_ms, cause)
+    event = rollout.events[-1]
+    event.sign = sign or ""
+    if strike is not None and strike.route:
+        route = tally.routes[strike.route]
+        event.route = route.name
+        event.new_on_route, event.old_on_route = route.new.summary(), route.old.summary()
+    return True
+
+
+def _old_needed(rollout: Rollout) -> int:
+    return rollout.old_instances - len(rollout.cohort)
+
+
+def _judged(
+    rollout: Rollout, seen: Seen, counts: Sequence[Interval]
+) -> tuple[Strike | None, Tally]:
+    """Add complete intervals to the tally. Incomplete ones can strike, but are not kept."""
+    tally = rollout.tally
+    for interval in counts:
+        start_ms = interval.start_ms
+        end_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
+        if start_ms < tally.through_ms:
+            continue
+        _note_calls(rollout, interval)
+        if (
+            rollout.plan.config
+            and start_ms < rollout.shifted_ms
+            and end_ms > tally.baseline_until_ms
+        ):
+            # The cohort did not have the new version for all of this interval.
+            interval = Interval(start_ms, Calls(), Calls())
+        is_complete = end_ms <= seen.now_ms - limits.ROLLOUT_LAG_MS
+        if not is_complete:
+            tally = tally.copied(interval.routes or ())
+        excused = _excused(rollout, tally, end_ms)
+        # Calls may be missing from an interval for other reasons than the new version.
+        is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms)
+        is_unasked = rollout.is_alone and not interval.new.count("waiting")
+        if is_unasked or not (is_whole and is_complete):
+            excused.append("silent")
+        given = _circumstances(rollout)
+        ignored, is_drawn = [*given.ignored, *excused], given.is_drawn and is_whole
+        if strike := judge.add(tally, interval, given._replace(ignored=ignored, is_drawn=is_drawn)):
+            return strike, tally
+    return None, tally
+
+
+def has_incoming_calls(interval: Interval) -> bool:
+    """Whether callers called either version. A job from a queue is no such call."""
+    return any(
+        each.total > each.count("jobs") or each.count("waiting") or each.count("ejected")
+        for each in (interval.new, interval.old)
+    )
+
+
+def _note_calls(rollout: Rollout, interval: Interval) -> None:
+    """Find out whether the service is a worker. One call shows for good that it is none."""
+    # An older node has stored the calls that it saw, but not `has_calls`.
+    has_earlier = rollout.stuck or rollout.tally.old.calls > rollout.tally.old.bad("jobs")
+    if has_incoming_calls(interval) or has_earlier:
+        rollout.has_calls, rollout.is_worker = True, False
+    elif not rollout.has_calls and interval.start_ms >= rollout.started_ms + _NO_CALLS_MS:
+        rollout.is_worker = True
+
+
+def _circumstances(rollout: Rollout) -> Circumstances:
+    plan = rollout.plan
+    # A few sticky users, or a balancer's hash, may all choose the old version.
+    is_drawn = rollout.percent == ALL or not (plan.sticky or plan.config)
+    has_slow_callers = any(each.kind == "callers" for each in rollout.warnings)
+    has_steps = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
+    return Circumstances(
+        new_instances=rollout.running_new or 1,
+        old_instances=rollout.running_old or rollout.old_instances or 1,
+        ignored=plan.ignore,
+        stuck=rollout.stuck,
+        share=rollout.percent / ALL,
+        is_drawn=is_drawn and rollout.state != "shifting" and not rollout.is_worker,
+        is_worker=rollout.is_worker,
+        patience_ms=1000 * plan.grace_s if has_slow_callers else 0,
+        was_side_by_side=has_steps and not rollout.is_alone,
+    )
+
+
+def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignName]:
+    """Return the signs that an interval cannot hold against the new version."""
+    if not rollout.percent:
+        # A worker takes jobs while a person is asked, although it has no share yet.
+        if rollout.is_worker and rollout.state == "held":
+            return ["silent"]
+        return ["silent", "ejected", "dependencies", "error-logs"]
+    excused: list[SignName] = []
+    is_early = rollout.shifted_ms < end_ms <= rollout.shifted_ms + 500 * rollout.plan.step_s
+    if is_early or tally.warming_calls < min(_FIRST_CALLS, rollout.plan.calls / 2):
+        # Instances that have just started are slow.
+        excused.append("slow")
+    is_starting = rollout.state == "preparing" and rollout.running_new < rollout.wanted_new
+    if is_starting or end_ms <= rollout.shifted_ms:
+        # Every version logs some errors while it starts, but only the new one starts now.
+        excused += ["dependencies", "error-logs"]
+    return excused
+
+
+def has_harmed_both(rollout: Rollout, seen: Seen) -> bool:
+    """Compare the whole service with the baseline, and withdraw the new version if it is worse."""
+    # A worker's instances cannot be withdrawn to see whether that helps.
+    if (whole := rollout.baseline) is None or (rollout.is_worker and not rollout.plan.config):
+        return False
+    for interval in _complete(seen, whole.through_ms):
+        excused = _excused(rollout, rollout.tally, interval.start_ms + limits.ROLLOUT_INTERVAL_MS)
+        baseline.add(whole, interval, [*rollout.plan.ignore, *excused])
+        if whole.harm:
+            break
+    else:
+        return False
+    cause: Cause = "slow" if whole.harm == "slow" else "failing"
+    if whole.suspect_at == rollout.percent:
+        decide(rollout, "reverting", seen.now_ms, cause)
+    else:
+        whole.withdrawals += 1
+        whole.well_from_ms = whole.well_calls = 0
+        withdraw(rollout, seen.now_ms, cause)
+    event = rollout.events[-1]
+    event.sign, event.is_shared = whole.harm, True
+    event.new, event.old = whole.harmed.summary(), whole.before.summary()
+    return True
+
+
+def await_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> None:
+    """Watch whether the harm to both versions ends without the new one, and how soon."""
+    if whole.withdrawals >= _WITHDRAWALS_MAX:
+        wait(rollout, "calls", "harmed-again")
+        return
+    withdrawn_ms = next(e.time_ms for e in reversed(rollout.events) if e.is_shared)
+    for interval in _complete(seen, whole.through_ms):
+        if baseline.add_withdrawn(whole, interval):
+            is_prompt = aligned(withdrawn_ms) <= whole.well_from_ms <= withdrawn_ms + _PROMPT_MS
+            whole.harm, whole.suspect_at = None, last_share(rollout) if is_prompt else None
+            rollout.baseline_from_ms = max(rollout.baseline_from_ms, whole.well_from_ms)
+            return
+    is_late = not whole.well_calls and whole.through_ms > withdrawn_ms + 2 * _PROMPT_MS
+    wait(rollout, "calls", "unrecovered" if is_late else "recovery")
+
+
+def _complete(seen: Seen, from_ms: int) -> list[Interval]:
+    last_ms = seen.now_ms - limits.ROLLOUT_LAG_MS - limits.ROLLOUT_INTERVAL_MS
+    return [each for each in seen.counts or () if from_ms <= each.start_ms <= last_ms]
