@@ -19,11 +19,11 @@ NACOS_PATIENCE_MS = 3_000
 NACOS_COLD_MS = 60_000
 """For this long after the port has opened, first requests may be slow."""
 NACOS_PYTHON_PAUSE_MS = 1_000
-"""How long a cold or overloaded node delays a new connection of the Python client."""
+"""How long a node delays a new connection of the Python client after an outage."""
 NACOS_PYTHON_SETUP_MS_MAX = 4_000
 """How long its setup waits for the requests on an earlier connection. The client waits for 5 s."""
 NACOS_PYTHON_SETTLED_MS = 4_000
-"""How long such a node delays the first changes of items on that connection."""
+"""How long a cold or overloaded node delays the first changes of items on that connection."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
 """How many bytes of incomplete input and unsent output one connection may buffer. A connection that
 exceeds this limit is closed.

@@ -25,6 +25,7 @@ from support.nodes import serving
 
 from ssgovern import limits
 from ssgovern.api.foreign.instance_writer import InstanceWriter
+from ssgovern.api.foreign.port_loads import PortLoads
 from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
@@ -35,6 +36,7 @@ from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.node.config.load import load_config
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.wire.pb.peer_pb2 import PortLoad
 
 
 @pytest.fixture(autouse=True)
@@ -96,6 +98,26 @@ def test_a_cold_node_delays_only_new_connections_of_python_clients(
                     await java.register("orders", 1001)
                 await first.register("orders", 1002)
                 assert checking.cancel()
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_node_that_joins_serving_ones_delays_no_connection(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: in a rolling restart, the pause made the Python client connect twice."""
+    monkeypatch.setattr(nacos_limits, "NACOS_COLD_MS", 600_000)
+    monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_PAUSE_MS", 600_000)
+
+    async def serving(_loads: PortLoads, _protocol: str, _nodes: object) -> list[PortLoad]:
+        return [PortLoad(ready_ms=3_600_000)]
+
+    monkeypatch.setattr(PortLoads, "serving", serving)
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"], PYTHON, agent="grpc-python") as client:
+            await client.register("orders", 1001)
+            assert len(await served.registry.get("orders")) == 1
 
     with_nacos(tmp_path, body)
 

@@ -36,6 +36,8 @@ log = logging.getLogger("ssgovern.nacos")
 
 _UNARY, _STREAM = b"/Request/request", b"/BiRequestStream/requestBiStream"
 _QUIET_S = 0.1
+_TOGETHER_MS = 20_000
+"""Nodes that became ready within this time of each other have started together."""
 _ABILITIES = {
     "supportPersistentInstanceByGrpc": True,
     "fuzzyWatch": False,
@@ -69,6 +71,8 @@ class GrpcPort:
         self.of_python: dict[str, dict[GrpcConnection, None]] = {}
         """The connections of Python clients, by their address."""
         self._warm_s = self.loop.time() + nacos_limits.NACOS_COLD_MS / 1000.0
+        self.is_after_outage = True
+        """Whether clients are still returning from a time in which no node served them."""
 
     @property
     def may_be_slow(self) -> bool:
@@ -85,10 +89,19 @@ class GrpcPort:
             served.start(self.holdings.remove_lost())
             served.start(self.subscriptions.push_changes())
             served.start(self._sweep())
+            served.start(self._await_end_of_outage())
             served.start(self.moves.rebalance())
             context.admission.queue_delays.append(self.reads.delay_s)
             context.loads.before_stop.append(partial(self._hand_over, served))
             yield
+
+    async def _await_end_of_outage(self) -> None:
+        loads = self.context.loads
+        others = await loads.serving(self.context.name, loads.peers())
+        have_all_started = all(each.ready_ms < _TOGETHER_MS for each in others)
+        while have_all_started and self.may_be_slow:
+            await asyncio.sleep(1.0)
+        self.is_after_outage = False
 
     async def _hand_over(self, served: TcpPort) -> None:
         self.holdings.is_stopping = True
@@ -244,11 +257,14 @@ class GrpcConnection(TcpConnection):
         After an outage, Nacos's Python client connects twice, to any two of the nodes. When the
         second connection is ready it closes the first, and a request that is pending there ends
         its listeners for good. The pause gives that request time to finish.
+
+        In a mere failover, a pause would cause the second connection: the client's health check
+        starts one if it finds the first still unfinished.
         """
         return (
             self.session is None
             and self._http2.user_agent.startswith(b"grpc-python")
-            and self._grpc.may_be_slow
+            and self._grpc.is_after_outage
         )
 
     async def _answer(
