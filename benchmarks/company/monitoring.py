@@ -244,8 +244,6 @@ async def _over_http(run: MonitoredCompany, asked: argparse.Namespace) -> int:
         while not planted <= run.late_s.keys() and time.time() < until_s:
             await asyncio.sleep(1)
         overview = (await run.time_pages())["Overview"]
-    print("  Right after the agents have stopped:")
-    await run.time_pages()
     shown = {each for each in planted if f"{each[1]} · {each[0]}" in overview}
     sent = planted & run.late_s.keys()
     print(
