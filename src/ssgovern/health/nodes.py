@@ -137,9 +137,11 @@ def _resources(node: int, facts: NodeFacts, *, is_older: bool) -> Iterator[Findi
     if facts.disk_fault:
         yield found("disk-unusable", "degraded", [node], facts.disk_fault)
     elif facts.disk_free_bytes < _FREE_BYTES_MIN and not status.writes_refused:
-        yield found(
-            "disk-full.soon", "degraded", [node], status.data_dir, free=facts.disk_free_bytes >> 20
-        )
+        if free := facts.disk_free_bytes >> 20:
+            yield found("disk-full.soon", "degraded", [node], status.data_dir, free=free)
+        else:
+            # A small write that fits into the log's last block clears `writes_refused`.
+            yield found("disk-full", "bad", [node], status.data_dir)
     if facts.slow:
         yield found("node-slow", "degraded", [node])
     shortages = _shortages(facts)
