@@ -155,3 +155,31 @@ def test_a_body_beyond_the_limit_reaches_no_service(
     with connect(f"ws://127.0.0.1:{gateway.port}/socket") as socket:
         socket.send("x" * 2_000)
         assert len(socket.recv(60)) == 2_000
+
+
+@pytest.mark.parametrize("more", ["", ", headers: {response: {set: {cache-control: public}}}"])
+def test_a_rollout_keeps_a_browser_on_one_version(
+    gateway: Gateway, ports: list[int], more: str
+) -> None:
+    def step(number: int, old: int, new: int) -> None:
+        split = f"[{{to: {{version: v0}}, weight: {old}}}, {{to: {{version: v1}}, weight: {new}}}]"
+        rules = f"[{{note: ssg-browser-step={number}, split: {split}}}]"
+        route = f"{{kind: route, service: old, rules: {rules}}}"
+        gateway.load(f"{HEAD}- {{forward: old{more}}}\n---\n{route}")
+
+    def reached(cookie: str, accept: str) -> set[int]:
+        headers = {"cookie": f"a=b; {cookie}", "accept": accept}
+        return {gateway.call("/", headers).seen["instance"] for _ in range(30)}
+
+    step(1, 1, 1)
+    pages = [gateway.call("/", {"accept": "text/html,*/*"}) for _ in range(30)]
+    assert all("private" in ",".join(each.headers.get_all("cache-control", [])) for each in pages)
+    cookie = {e.seen["instance"]: e.headers["set-cookie"].split(";")[0] for e in pages}[ports[1]]
+    assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[1]}
+    assert reached("", "application/json") == {*ports[:2]}
+    plain = gateway.call("/").headers
+    assert (plain["set-cookie"], plain["cache-control"]) == (None, "public" if more else None)
+    step(2, 1, 1)
+    assert (reached(cookie, "*/*"), reached(cookie, "text/html")) == ({ports[1]}, {*ports[:2]})
+    step(1, 1, 0)
+    assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[0]}

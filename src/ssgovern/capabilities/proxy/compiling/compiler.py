@@ -8,10 +8,12 @@ named in `CompiledService.faults`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
 from ssgovern.capabilities.proxy.compiling.bounds import has_huge_expression, with_few_headers
+from ssgovern.capabilities.proxy.compiling.browsers import keeps_browsers
 from ssgovern.capabilities.proxy.compiling.clusters import (
     Selector,
     ServiceClusters,
@@ -101,6 +103,12 @@ class RuleCompiler:
 
     def _fitted(self, name: str, rules: RuleSet, instances: Sequence[Instance]) -> CompiledService:
         left_out: list[str] = []
+        if any(map(keeps_browsers, rules.routes)):
+            if self.proxy.kind == "gateway":
+                # The cookie multiplies the routes, and must not displace a rule.
+                with suppress(TooManyRoutesError):
+                    return self._compile(name, rules, instances, left_out)
+            rules = replace(rules, routes=tuple(replace(each, note="") for each in rules.routes))
         for field, kind in (*_SACRIFICES.items(), ("lanes", "lane")):
             try:
                 return self._compile(name, rules, instances, left_out)

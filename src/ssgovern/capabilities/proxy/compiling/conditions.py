@@ -239,7 +239,7 @@ def _entry_test(key: str, patterns: Patterns) -> Condition:
     if key == "rpc":
         return _fits(patterns, _rpc_in)
     if source == "cookie":
-        return _fits(patterns, partial(_cookie_in, name))
+        return _fits(patterns, partial(cookie_in, name))
     if source == "query":
         return _fits(patterns, partial(_parameter_in, name))
     if key == "path":
@@ -270,7 +270,9 @@ def _parameter_in(name: str, patterns: list[str]) -> Condition:
     return some(fits(strict), lenient != strict and every(opposite(whole), fits(lenient)))
 
 
-def _cookie_in(name: str, patterns: list[str]) -> Condition:
+def cookie_in(name: str, patterns: list[str]) -> Condition:
+    """Return the condition that a cookie fits one of the patterns, without the script."""
+
     def fits(expression: str) -> Condition:
         header = raw_values.first_cookie(name, expression)
         return HeaderTest("cookie", "safe_regex", header, fits_empty=False)

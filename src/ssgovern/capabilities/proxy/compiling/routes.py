@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, product
 from typing import NamedTuple, TypeVar
 
+from ssgovern.capabilities.proxy.compiling.browsers import Visitors, keeps_browsers, visitors_of
 from ssgovern.capabilities.proxy.compiling.clusters import Selector, ServiceClusters
 from ssgovern.capabilities.proxy.compiling.conditions import (
     ROUTES_MAX,
@@ -164,8 +165,14 @@ class EnvoyRoutes(RouteList):
         sides = [each for each in route.split if each.weight]
         sides = sides or [model.SplitSide(to=route.to, weight=1)]
         sums = list(accumulate(each.weight for each in sides))
-        for side, reached in zip(sides, sums, strict=True):
-            condition, share, match = rules.condition, reached / sums[-1], {}
+        has_cookie = keeps_browsers(route) and not lane
+        kinds = zip(
+            *(visitors_of(route, e) if has_cookie else [Visitors()] for e in sides), strict=True
+        )
+        ways = (way for kind in kinds for way in zip(sides, sums, kind, strict=True))
+        for side, reached, visitors in ways:
+            condition, match = every(rules.condition, visitors.condition), {}
+            share = reached / sums[-1] if visitors.is_drawn else 1.0
             if route.sticky:
                 condition = every(condition, self._facts.within(share, route.sticky, ""))
             elif share < 1.0:
@@ -179,7 +186,7 @@ class EnvoyRoutes(RouteList):
             series = clusters.series[cluster]._replace(route=pattern, breaker=breaker)
             clusters.series[prefix] = series
             action = {"cluster": cluster, **self._mirror(rules), **self._hash(rules.call)}
-            fields = {"stat_prefix": prefix, **more, **_deadline(rules.call)}
+            fields = {"stat_prefix": prefix, **more, **visitors.fields, **_deadline(rules.call)}
             for applies, timing in _timings(rules.call):
                 self.add(every(condition, applies), fields | {"route": action | timing}, **match)
 

@@ -13,6 +13,7 @@ from importlib.resources import files
 from ipaddress import ip_network
 from urllib.parse import unquote_plus
 
+from ssgovern.capabilities.proxy.compiling.browsers import PRIVATE_WITH_COOKIE
 from ssgovern.capabilities.proxy.compiling.conditions import header_option
 from ssgovern.capabilities.proxy.compiling.model import (
     ENABLED,
@@ -137,6 +138,8 @@ def _response_changes(entry: model.EntryRule) -> list[Resource]:
     changes += ({"append": _response_header(*each)} for each in edits.set)
     beside = {"append_action": "APPEND_IF_EXISTS_OR_ADD"}
     changes += ({"append": _response_header(*each) | beside} for each in edits.add)
+    if "cache-control" in (*edits.remove, *dict(edits.set)):
+        changes.append({"append": PRIVATE_WITH_COOKIE})
     if entry.cors:
         # Otherwise a cache gives one origin's answer to another.
         changes.append({"append": {"header": {"key": "vary", "value": "Origin"}}})

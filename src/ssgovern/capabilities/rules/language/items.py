@@ -23,6 +23,13 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 PART = "[a-z0-9][a-z0-9-]{0,31}"
 NAMESPACE_WIDE = "ssg-all"
 MARK = "/ssg-rules."
+ROLLOUT_ORDER = 1_000
+"""A rollout's rules follow a team's own, unless it has taken over from one of them."""
+BROWSER_STEP = "ssg-browser-step="
+"""Begins the `note` of a split at which gateways keep browsers on one side. The step follows.
+
+Older clients would skip a rule with a new field, and they ignore a note.
+"""
 _REST = rf"({'|'.join(KINDS)})(?:\.({PART}))?"
 _ITEM = re.compile(rf"@(.+){re.escape(MARK)}{_REST}\.yaml")
 _TITLE = re.compile(rf"(.+)\.{_REST}")
