@@ -226,3 +226,26 @@ def test_only_nodes_can_write_a_ledger_or_skip_approval(company: Company) -> Non
 
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(asyncio.run, claim_approval()).result().version.version == 0
+
+
+def test_the_editor_starts_a_rollout_that_names_the_other_readers(
+    company: Company, browser: Browser
+) -> None:
+    headers = {"authorization": f"Bearer {company.tokens['admin']}"}
+    with ExitStack() as stack:
+        for name in ("shop", "stock"):
+            registry = stack.enter_context(company.connect("admin", namespace="test"))
+            registry.configuration.publish("shop.json", "{}")
+            registry.register(name, host="127.0.0.1", port=1)
+            stack.enter_context(registry.config("shop.json"))
+        page = stack.enter_context(browser.new_context(extra_http_headers=headers)).new_page()
+        page.goto(f"{company.url}/config/edit?ns=test&item=shop.json")
+        page.evaluate("document.querySelector('[name=description]').value = 'new'")
+        page.click("#check")
+        page.check("[name=to][value=rollout]", timeout=WAIT_MS)
+        page.click("#publish")
+        page.wait_for_url("**/config/test/default/shop.json", timeout=WAIT_MS)
+        page.goto(f"{company.url}/rollouts/test/default/shop")
+        expect(page.locator("#rollout")).to_contain_text("last step: stock", timeout=WAIT_MS)
+        listing = "admin", "changes", "stock", "-n", "test"
+        wait_until(lambda: "rollout 1 of shop" in company.run(*listing)[1])

@@ -19,6 +19,7 @@ import pytest
 import ssgovern
 from ssgovern.capabilities.rollouts import limits, service, wording
 from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout
@@ -68,6 +69,8 @@ class Story:
         self.supervised: dict[str, int] = {}
         """The instances that run whatever the rollout wants."""
         self.stalls: list[str] = []
+        self.notices: list[str] = []
+        self.request = PlainRequest()
         self.left_behind: list[str] | None = None
         self._live: dict[int, Node] = {}
         self._seeds = ",".join(f"n{n}:7420" for n in range(1, nodes + 1))
@@ -80,6 +83,7 @@ class Story:
 
     def observer(self, *_: object) -> Any:
         telling = {"tell": self._tell, "tell_stall": self._tell_stall}
+        telling |= {"tell_yield": self._tell_yield, "tell_worse": self._tell_worse}
         return SimpleNamespace(counts=self._counts, began=self._began, **telling)
 
     async def _began(self, _rollout: Rollout) -> list[str]:
@@ -102,6 +106,12 @@ class Story:
 
     async def _tell_stall(self, rollout: Rollout, _now_ms: int) -> None:
         self.stalls.append(wording.stall(rollout))
+
+    async def _tell_yield(self, rollout: Rollout, _since_ms: int) -> None:
+        self.notices.append(wording.hold(rollout))
+
+    async def _tell_worse(self, _key: ServiceKey, deployment: Deployment, _now_ms: int) -> None:
+        self.notices.append(deployment.sentence())
 
     # --- processes -------------------------------------------------------------------------
 
@@ -172,7 +182,7 @@ class Story:
                 for _ in range(5):
                     target = governor.target("orders")
                     assert target is not None
-                    call = target.begin(PlainRequest())
+                    call = target.begin(self.request)
                     assert call.refusal is None
                     version = call.upstream.instance.version
                     self.calls[version if version in self.running else "stopped"] += 1
@@ -186,6 +196,34 @@ class Story:
     # --- the test's hands ------------------------------------------------------------------
 
     def begin(self, after_s: float = 0.0, **plan: Any) -> None:
+        self.start_old_version()
+        self.wait(after_s)
+        self.commands.append(("start", PLAN | plan))
+
+    def as_team(self, act: Any) -> None:
+        """Run `act(registry)` in a process of its own, and let its effects arrive."""
+        done = []
+
+        async def team(runtime: SimRuntime) -> None:
+            async with ssgovern.connect(self._seeds, runtime=runtime, timeout=60.0) as registry:
+                done.append(await act(registry))
+
+        self.world.process(f"team{self.world.now:.0f}", team).start()
+        self.until(lambda: done)
+        self.wait(7.0)
+
+    def route(self, *rules: str) -> None:
+        text = f"{{kind: route, service: orders, rules: [{', '.join(rules)}]}}"
+        self.as_team(lambda e: e.configuration.publish(DocumentName("orders", "route").item, text))
+
+    def deploy(self, version: str, port: int) -> None:
+        """Start an instance that the pipeline does not manage, or replace the one at that port."""
+        self.running.setdefault(version, None)
+        self.supervised[version] = 1
+        place = {"host": "127.0.0.9", "port": port, "ephemeral": False}
+        self.as_team(lambda e: e.register("orders", version=version, **place))
+
+    def start_old_version(self) -> None:
         self.seen: Rollout | None = None
         for process in (*self.nodes.values(), self.world.process("ci", self._pipeline)):
             process.start()
@@ -193,8 +231,6 @@ class Story:
         self.caller.start()
         self.world.process("watcher", self._watcher).start()
         self.until(lambda: self.calls)
-        self.wait(after_s)
-        self.commands.append(("start", PLAN | plan))
 
     def until(self, condition: Any, seconds: float = 120.0) -> None:
         assert self.world.run_until(lambda: bool(condition()), self.world.now + seconds), (
@@ -210,11 +246,11 @@ class Story:
     def wait(self, seconds: float) -> None:
         self.world.run(self.world.now + seconds)
 
-    def driver(self) -> Any:
+    def driver(self, ledger: ServiceKey = LEDGER) -> Any:
         """Return the process of the node that leads the ledger's shard."""
         for number, node in self._live.items():
             with contextlib.suppress(SsGovernError, AttributeError):
-                node.server.services["rollouts"].registry.placement.check_write(shard_of(*LEDGER))
+                node.server.services["rollouts"].registry.placement.check_write(shard_of(*ledger))
                 if self.nodes[number].alive:
                     return self.nodes[number]
         return None
@@ -398,3 +434,50 @@ def test_a_step_without_calls_tells_the_receivers_once(monkeypatch: pytest.Monke
         story.strike_driver_in("judging", "kill")
         story.wait(30.0)
         assert story.stalls == ["rollout 1 to v2 cannot be judged at 50%"]
+
+
+def test_a_team_deploys_first_behind_its_own_route(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The winner keeps the calls through a failover and a new publish, until it is replaced."""
+    pin, testers = "{to: {version: v1}}", "{match: {path: /qa}, to: {version: v3}}"
+    with story_of(monkeypatch, 10, 3) as story:
+        story.start_old_version()
+        story.route(pin)
+        for port in (1, 2):
+            story.deploy("v2", port)
+        story.commands.append(("start", PLAN | {"steps": [10, "confirm"]}))
+        story.reach("held")
+        assert 0 < story.calls["v2"] < 0.15 * story.calls["v1"]
+        story.commands.append(("command", {"command": "promote-all"}))
+        story.strike_driver_in("done", "kill")
+        story.deploy("v3", 3)
+        story.route(testers, pin)
+        assert (story.calls_in(10.0), story.calls["v3"], story.notices) == ({"v2"}, 0, [])
+        story.request = PlainRequest(path="/qa")
+        assert story.calls_in(5.0) == {"v3"}
+        story.request = PlainRequest()
+
+        story.deploy("v3", 1)
+        assert story.calls_in(10.0) == {"v2", "v3"}
+        [notice] = story.notices
+        assert "the instances of v2 are being replaced" in notice
+        story.route("{to: {version: v3}}")
+        assert story.calls_in(5.0) == {"v3"}
+        assert story.left_behind == [DocumentName("orders", "route").item]
+        assert story.world.errors == []
+
+
+def test_a_deployment_without_a_rollout_is_judged_across_drivers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    ledger = LEDGER._replace(service=item_of(ORDERS, "ssg-deployments/"))
+    with story_of(monkeypatch, 11, 3) as story:
+        story.is_bad = True
+        story.start_old_version()
+        story.wait(30.0)
+        story.deploy("v2", 1)
+        story.driver(ledger).kill()
+        story.until(lambda: story.notices, 300.0)
+        assert story.calls_in(40.0) == {"v1", "v2"}
+        [notice] = story.notices
+        assert notice.startswith("worse: v2 fails more calls than v1")
+        assert story.world.errors == []

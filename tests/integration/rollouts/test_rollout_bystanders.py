@@ -112,7 +112,7 @@ def test_a_dubbo_application_is_rolled_out_by_its_application_version(place: Pla
 def test_a_split_in_the_way_is_named(place: Place) -> None:
     """Regression: the error told the user to reorder a document that only rollouts write."""
     place.registry.register("split", host="127.0.0.1", port=1, version="v1")
-    place.run("rules apply -", "{kind: route, service: split, rules: [{to: {version: v1}}]}")
+    place.run("rules apply -", "{kind: route, service: split, rules: [{to: {zone: a}}]}")
     with pytest.raises(AssertionError, match=r"split\.route#1 already decides where"):
         place.run("rollout start split --to v2")
 

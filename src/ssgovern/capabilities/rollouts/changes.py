@@ -1,4 +1,4 @@
-"""Puts rollouts into the list of changes, in place of the versions that they publish."""
+"""Puts rollouts, and the verdicts on deployments, into the list of changes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections.abc import Iterator
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import wording
-from ssgovern.capabilities.rollouts.ledger import RolloutLedger
+from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS, DeploymentLedger
+from ssgovern.capabilities.rollouts.deployments.model import NOT_JUDGED, REASONS, Deployment
+from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.capabilities.telemetry.changes.bodies import (
@@ -17,6 +19,8 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 )
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
+
+_UNSEEN = Deployment(version="", started_ms=0, verdict=NOT_JUDGED, detail=REASONS["no-change"])
 
 
 async def _changes(cluster: ClusterClient, scope: ChangeScope) -> list[SystemChange]:
@@ -66,8 +70,33 @@ def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
         yield change.model_copy(update=undo)
 
 
-def _hides(_item: ServiceKey, version: ConfigVersion) -> bool:
+def _hides(item: ServiceKey, version: ConfigVersion) -> bool:
+    # A version that all readers of a shared item receive is a change for each of them.
+    if not (item.service.startswith("@") or version.HasField("audience")):
+        return False
     return version.author.startswith(ROLLOUT_AUTHOR) or AWAITING_ROLLOUT in version.audience.labels
 
 
-SOURCE = ChangeSource(_changes, _hides)
+async def _judged(cluster: ClusterClient, changes: list[SystemChange]) -> list[SystemChange]:
+    ledger, judged = DeploymentLedger(cluster), []
+    for change in changes:
+        source, _, version = change.id.partition(f":{change.namespace}/{change.service}#")
+        if source in ("start", "first-call") and version:
+            key = ServiceKey(change.namespace, change.group, change.service)
+            stored = await ledger.read(item_of(key, DEPLOYMENTS))
+            nearest = min(
+                (
+                    each
+                    for each in (stored.deployments if stored else ())
+                    if each.version == version
+                ),
+                key=lambda each: abs(each.started_ms - change.time_ms),
+                default=_UNSEEN,
+            )
+            texts = {"verdict_text": nearest.sentence(), "verdict_text_zh": nearest.sentence(1)}
+            change = change.model_copy(update={"verdict": nearest.verdict, **texts})
+        judged.append(change)
+    return judged
+
+
+SOURCE = ChangeSource(_changes, _hides, _judged)

@@ -7,33 +7,37 @@ undo its successor's change.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rollouts import baseline, limits, machine, steering
+from ssgovern.capabilities.rollouts import baseline, limits, machine, steering, takeover
 from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Wait
-from ssgovern.capabilities.rollouts.observing import Observer, Roster, stalled_step
+from ssgovern.capabilities.rollouts.observing import Observer, Roster, in_time, stalled_step
+from ssgovern.capabilities.rollouts.readers import ReaderWatch
 from ssgovern.capabilities.rollouts.reading import turn_of
 from ssgovern.capabilities.rollouts.starting import labelled_instances
 from ssgovern.capabilities.rollouts.tally import Calls, Tally
 from ssgovern.capabilities.rollouts.transitions import Seen, aligned
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
-from ssgovern.client.operating.subscribers import Delivery
+from ssgovern.capabilities.rules.store import (
+    ROLLOUT_AUTHOR,
+    ListedDocument,
+    RuleStore,
+    StoredDocument,
+)
+from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
-    DeadlineExceededError,
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
@@ -46,7 +50,6 @@ from ssgovern.wire.pb import native_pb2
 
 _logger = logging.getLogger("ssgovern.rollouts")
 
-T = TypeVar("T")
 _Change = Callable[[], Awaitable[None]]
 _NAMED_MAX = 3
 
@@ -75,6 +78,7 @@ class _Rest(NamedTuple):
     key: ServiceKey
     instances: Sequence[Instance]
     since_ms: int
+    has_takeover: bool
 
 
 class RolloutDriver:
@@ -99,6 +103,10 @@ class RolloutDriver:
         self._rest: _Rest | None = None
         self._history: list[Interval] = []
         self._asked_ms = self._sighted_ms = 0
+        self._readers, self._is_followed = ReaderWatch(observer), True
+        self._listed: list[ListedDocument] = []
+        self._routes: list[StoredDocument] = []
+        self._listed_ms = 0
         self._blind = ""
         self._problem = ""
 
@@ -127,9 +135,11 @@ class RolloutDriver:
             return False
         if 0 <= self._wall_ms() - rest.since_ms < limits.ROLLOUT_REST_MS:
             registry = await self._cluster.registry(rest.key.namespace)
-            self._rest = (
-                rest if await self._instances(registry, rest.key) == rest.instances else None
-            )
+            is_due = abs(self._wall_ms() - self._listed_ms) >= limits.ROLLOUT_ROUTES_READ_MS
+            if rest.has_takeover and is_due and await self._read_routes(registry, rest.key):
+                return False
+            if await self._instances(registry, rest.key) == rest.instances:
+                self._rest = rest
         return self._rest is not None
 
     async def _round(self, revision: int) -> None:
@@ -139,6 +149,9 @@ class RolloutDriver:
         before = rollout.model_dump_json()
         registry = await self._cluster.registry(rollout.namespace)
         stored = await self._read(registry, rollout)
+        had_takeover = rollout.takeover is not None
+        if had_takeover:
+            await self._follow_team(registry, rollout, stored)
         was_decided, was_idle = rollout.is_decided, rollout.only_keeps_out
         if not was_idle:
             # The changes do not depend on the tally, which takes long to copy.
@@ -152,9 +165,11 @@ class RolloutDriver:
         if not changes:
             rollout.admitted = []
             rollout.is_tidy |= rollout.is_over and not self._losers(rollout, stored)
-        if is_written := rollout.model_dump_json() != before:
+        # The rollout keeps its driver until the rule of an ended takeover is gone.
+        is_early = was_idle and had_takeover and rollout.takeover is None and bool(changes)
+        if is_written := rollout.model_dump_json() != before and not is_early:
             version = await self._ledger.write(rollout, version)
-        elif changes and await self._ledger.read(self._item) != found:
+        elif changes and not await self._is_current(version):
             return
         if rollout.is_decided and not was_decided:
             self._on_verdict(rollout)
@@ -164,18 +179,27 @@ class RolloutDriver:
         if rollout.is_tidy and (is_written or not was_idle):
             await self._ledger.compact(rollout.key)
         if was_idle and not changes:
-            self._rest = _Rest(revision, rollout.key, stored.instances, self._wall_ms())
+            self._rest = _Rest(
+                revision, rollout.key, stored.instances, self._wall_ms(), had_takeover
+            )
+
+    async def _is_current(self, version: int) -> bool:
+        stored = await self._ledger.read(self._item)
+        return stored is not None and stored.version == version
 
     async def _tell(self, rollout: Rollout, version: int) -> None:
         now_ms, step = self._wall_ms(), stalled_step(rollout)
         if rollout.is_decided and not rollout.is_told:
-            await _in_time(self._observer.tell(rollout))
+            await in_time(self._observer.tell(rollout))
             rollout.is_told = True
         elif rollout.must_be_stopped and rollout.told_strikes < rollout.strikes:
-            await _in_time(self._observer.tell_to_stop(rollout))
+            await in_time(self._observer.tell_to_stop(rollout))
             rollout.told_strikes = rollout.strikes
+        elif (hold := rollout.hold) and hold.yielded_ms and not hold.is_told:
+            await in_time(self._observer.tell_yield(rollout, hold.yielded_ms))
+            hold.is_told = True
         elif machine.is_stalled(rollout, now_ms) and step not in rollout.told_steps:
-            await _in_time(self._observer.tell_stall(rollout, now_ms))
+            await in_time(self._observer.tell_stall(rollout, now_ms))
             rollout.told_steps.append(step)
         else:
             return
@@ -205,6 +229,21 @@ class RolloutDriver:
         is_trying = rollout.plan.config and not rollout.only_keeps_out
         return _Stored(instances, route, await read(rollout.plan.config) if is_trying else _Item())
 
+    async def _read_routes(self, registry: Registry, key: ServiceKey) -> bool:
+        """Read the team's route documents if they have changed, and return whether they have."""
+        store, self._listed_ms = RuleStore(registry, key.group), self._wall_ms()
+        listed = await store.listed(key.service)
+        listed = [each for each in listed if each.name.kind == "route" and not each.is_of_rollout]
+        if listed == self._listed:
+            return False
+        self._listed, self._routes = listed, await store.read(listed)
+        return True
+
+    async def _follow_team(self, registry: Registry, rollout: Rollout, stored: _Stored) -> None:
+        await self._read_routes(registry, rollout.key)
+        takeover.follow(rollout, takeover.team_route(self._routes, self._wall_ms()))
+        takeover.watch_hold(rollout, steering.serving(rollout, stored.instances), self._wall_ms())
+
     async def _see(
         self, registry: Registry, rollout: Rollout, stored: _Stored, is_in_place: bool
     ) -> Seen:
@@ -215,10 +254,16 @@ class RolloutDriver:
         if machine.needs_counts(rollout):
             counts = await self._counts(rollout)
             veto = await self._veto(registry, rollout, stored, asks_alarms=counts is not None)
+        if counts is not None and rollout.readers and rollout.percent == ALL:
+            try:
+                await in_time(self._readers.read(rollout, self._wall_ms()))
+            except SsGovernError as error:
+                self._blind = error.message
         before = await self._before(rollout)
         new, old = steering.sides_of(rollout, stored.instances)
         sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
-        return Seen(self._wall_ms(), len(new), len(old), behind, *sight)
+        readers = self._readers.of(rollout), self._is_followed or not rollout.plan.config
+        return Seen(self._wall_ms(), len(new), len(old), behind, *sight, *readers)
 
     async def _behind(
         self, registry: Registry, rollout: Rollout, stored: _Stored
@@ -254,9 +299,7 @@ class RolloutDriver:
         since_ms = aligned(min(max(through_ms, oldest_ms), now_ms - 1))
         until_ms = min(now_ms, since_ms + limits.ROLLOUT_READ_MS)
         try:
-            counts = await _in_time(
-                self._observer.counts(rollout, self._roster, since_ms, until_ms)
-            )
+            counts = await in_time(self._observer.counts(rollout, self._roster, since_ms, until_ms))
         except SsGovernError as error:
             self._blind, self._sighted_ms = error.message, 0
             return None
@@ -291,7 +334,7 @@ class RolloutDriver:
         until_ms = history[0].start_ms if history else aligned(shifted_ms)
         since_ms = until_ms - limits.ROLLOUT_READ_MS
         try:
-            read = await _in_time(self._observer.counts(rollout, self._roster, since_ms, until_ms))
+            read = await in_time(self._observer.counts(rollout, self._roster, since_ms, until_ms))
         except SsGovernError as error:
             self._blind = error.message
             return None
@@ -303,7 +346,7 @@ class RolloutDriver:
 
     async def _note_alarms(self, rollout: Rollout) -> None:
         try:
-            began = await _in_time(self._observer.began(rollout))
+            began = await in_time(self._observer.began(rollout))
         except SsGovernError as error:
             # A rollback must not wait for this.
             _logger.warning("the rollout in %s cannot read alarms: %s", self._item, error.message)
@@ -317,6 +360,10 @@ class RolloutDriver:
             if (newest := stored.config.newest) is None or steering.is_foreign(rollout, newest):
                 return "item-changed", "" if newest is None else newest.author
             followers = await registry.configuration.followers(name, group=rollout.group)
+            # A node follows an item for a while after a port's client has merely read it.
+            self._is_followed = any(
+                e.client_name != NODE_CLIENT_NAME for e in followers.subscribers
+            )
             # Only name the program: its objection may quote what the rollout's readers may not see.
             if rejecting := [each for each in followers.subscribers if each.rejection]:
                 return "rejected", f"{rejecting[0].client_name} at {rejecting[0].address}"
@@ -358,8 +405,12 @@ class RolloutDriver:
         present, newest = stored.route
         is_steering = rollout.plan.to and not rollout.is_over
         is_taken_over = present is not None and not present.author.startswith(ROLLOUT_AUTHOR)
-        if rollout.state == "proposed" or (is_taken_over and not is_steering):
+        if is_taken_over and (not is_steering or rollout.state == "proposed"):
             return None
+        if rollout.state == "proposed":
+            if present is None or not (rollout.hold or steering.has_hold(present)):
+                return None
+            rollout = rollout.model_copy(update={"takeover": rollout.hold})
         has_losers = bool(self._losers(rollout, stored))
         if not (content := steering.route_text(rollout, has_losers=has_losers).encode()):
             return None if present is None else pb.ConfigVersion(deleted=True)
@@ -425,11 +476,3 @@ def _laggards(delivery: Delivery) -> str:
     callers = (*delivery.rejected, *delivery.lacking)
     names = [f"{each.client_name} at {each.address}" for each in callers]
     return ", ".join([*names, *(f"node {each}" for each in delivery.unanswered)][:_NAMED_MAX])
-
-
-async def _in_time(call: Awaitable[T]) -> T:
-    try:
-        async with asyncio.timeout(limits.ROLLOUT_COLLECTOR_MS / 1000):
-            return await call
-    except TimeoutError:
-        raise DeadlineExceededError("the collector does not answer in time") from None

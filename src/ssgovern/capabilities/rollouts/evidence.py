@@ -65,6 +65,7 @@ def lacks(rollout: Rollout, doubtful: tuple[str, str] | None) -> tuple[Wait, str
     may_widen = any(each not in ("confirm", ALL) for each in plan.steps[rollout.step + 1 :])
     is_quiet = may_widen and judged_s >= QUIET_STEPS * plan.step_s
     has_enough = tally.compared_calls - rollout.step_from_calls >= (1 if is_quiet else plan.calls)
+    has_enough |= is_quiet and rollout.may_keep_browsers and not tally.waiting
     # The old version's calls in earlier steps are no comparison for this one.
     has_old = tally.old.calls if is_quiet else tally.old_seen_ms >= rollout.shifted_ms
     is_compared = (tally.old.calls or tally.passed.calls) if is_all else has_old
@@ -151,7 +152,8 @@ def _judged(
         excused = _excused(rollout, tally, end_ms)
         # Calls may be missing from an interval for other reasons than the new version.
         is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms)
-        is_unasked = rollout.is_alone and not interval.new.count("waiting")
+        may_get_none = rollout.is_alone or rollout.may_keep_browsers
+        is_unasked = may_get_none and not interval.new.count("waiting")
         if is_unasked or not (is_whole and is_complete):
             excused.append("silent")
         given = _circumstances(rollout)
@@ -182,7 +184,7 @@ def _note_calls(rollout: Rollout, interval: Interval) -> None:
 def _circumstances(rollout: Rollout) -> Circumstances:
     plan = rollout.plan
     # A few sticky users, or a balancer's hash, may all choose the old version.
-    is_drawn = rollout.percent == ALL or not (plan.sticky or plan.config)
+    is_drawn = rollout.percent == ALL or not (rollout.sticky or plan.config)
     has_slow_callers = any(each.kind == "callers" for each in rollout.warnings)
     has_steps = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
     return Circumstances(
@@ -240,6 +242,41 @@ def has_harmed_both(rollout: Rollout, seen: Seen) -> bool:
     event.sign, event.is_shared = whole.harm, True
     event.new, event.old = whole.harmed.summary(), whole.before.summary()
     return True
+
+
+def has_harmed_reader(rollout: Rollout, seen: Seen) -> bool:
+    """Withdraw an item's version if another service that reads it has got worse."""
+    harmed = [(name, each.harm) for name, each in seen.readers.items() if each.harm]
+    if not harmed:
+        return False
+    reader, sign = min(harmed)
+    cause: Cause = "slow" if sign == "slow" else "failing"
+    rollout.strikes += 1
+    if rollout.strikes >= _STRIKES_MAX:
+        decide(rollout, "reverting", seen.now_ms, cause)
+    else:
+        withdraw(rollout, seen.now_ms, cause)
+    # Somebody who may see this rollout may have no right to the reader's figures.
+    event = rollout.events[-1]
+    event.sign, event.reader, event.new, event.old = sign, reader, None, None
+    return True
+
+
+def lacks_readers(rollout: Rollout, seen: Seen) -> tuple[Wait, str] | None:
+    """Return why the readers of an item keep a step from passing."""
+    if rollout.percent == ALL and not rollout.plan.watch_s:
+        return None
+    if not seen.is_followed:
+        return "calls", "unfollowed"
+    watched_ms = rollout.shifted_ms + 1000 * rollout.plan.watch_s
+    if rollout.percent != ALL or rollout.tally.through_ms < watched_ms:
+        return None
+    for each in map(seen.readers.get, rollout.readers):
+        if each is None or each.through_ms < watched_ms or baseline.is_in_doubt(each):
+            return "calls", "readers"
+    uncalled = {name for name, each in seen.readers.items() if not each.before.calls}
+    rollout.unwatched = sorted({*rollout.unwatched, *uncalled})
+    return None
 
 
 def await_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> None:

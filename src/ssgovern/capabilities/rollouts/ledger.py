@@ -41,72 +41,25 @@ class _PastRollouts(Record):
     rollouts: list[Rollout]
 
 
-def item_of(key: ServiceKey) -> str:
-    """Return the item of a service's newest rollout. Three names may not fit into one."""
-    return f"{NEWEST}{_digest(key.namespace)}/{_digest(repr(tuple(key)))}"
+def item_of(key: ServiceKey, kind: str = NEWEST) -> str:
+    """Return a service's item of a kind. Three names may not fit into one."""
+    return prefix_of(key.namespace, kind) + _digest(repr(tuple(key)))
+
+
+def prefix_of(namespace: str, kind: str) -> str:
+    """Return how a namespace's items of a kind begin. An empty namespace stands for all."""
+    return f"{kind}{_digest(namespace)}/" if namespace else kind
 
 
 def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
-class RolloutLedger:
-    """Reads and writes rollouts with a node's rights. Methods raise `SsGovernError`s."""
+class RecordItems:
+    """Records in the items of the system's namespace."""
 
     def __init__(self, cluster: ClusterClient) -> None:
         self._cluster = cluster
-
-    async def read(self, item: str) -> StoredRollout | None:
-        """Return the rollout in an item, or None if there is none."""
-        version, found = await self._read(Rollout, item)
-        return None if found is None else StoredRollout(version, found)
-
-    async def write(self, rollout: Rollout, if_version: int) -> int:
-        """Store a service's newest rollout; return the item's new version."""
-        labels = {ACTIVE: "true"}
-        if rollout.only_keeps_out:
-            labels = {KEEPING_OUT: "true"} if rollout.kept_out or rollout.admitted else {}
-        return await self._write(item_of(rollout.key), rollout, if_version, labels)
-
-    async def compact(self, key: ServiceKey) -> None:
-        """Drop the intermediate states of an ended rollout."""
-        await (await self._items()).purge(item_of(key))
-
-    async def past(self, key: ServiceKey) -> list[Rollout]:
-        """Return the rollouts that were archived, newest first."""
-        _, found = await self._read(_PastRollouts, _past_item_of(key))
-        return [] if found is None else found.rollouts
-
-    async def archive(self, rollout: Rollout) -> None:
-        """Keep a summary of an ended rollout, before the next one replaces it."""
-        item = _past_item_of(rollout.key)
-        version, found = await self._read(_PastRollouts, item)
-        older = [e for e in (found.rollouts if found else ()) if e.number < rollout.number]
-        events = rollout.events[:1] + rollout.events[1:][-_PAST_EVENTS_MAX:]
-        marks: dict[str, object] = {"disabled": {}, "weights": {}, "cohort": [], "kept_out": []}
-        marks["last_cohort"] = []
-        summary = rollout.model_copy(update={"events": events, "tally": Tally(), **marks})
-        kept = _PastRollouts(rollouts=[summary, *older][: limits.ROLLOUT_HISTORY_MAX])
-        await self._write(item, kept, version, {})
-
-    async def changed_since(self, namespace: str, since_ms: int) -> list[Rollout]:
-        """Return the newest rollout of each service, if it is active or has changed since then.
-
-        An empty `namespace` stands for all. The counts of routes are left out, for their size.
-        """
-        prefix = f"{NEWEST}{_digest(namespace)}/" if namespace else NEWEST
-        listed = await (await self._items()).items(prefix)
-        wanted = [
-            each
-            for each in listed
-            if each.version.published_at_ms >= since_ms or ACTIVE in each.version.labels
-        ]
-        wanted.sort(key=lambda each: -each.version.published_at_ms)
-        found = [await self.read(each.name) for each in wanted[: limits.ROLLOUT_LISTED_MAX]]
-        rollouts = [each.rollout for each in found if each is not None]
-        for rollout in rollouts:
-            rollout.tally.routes = {}
-        return rollouts
 
     async def _items(self) -> Configuration:
         return (await self._cluster.registry(SYSTEM_NAMESPACE)).configuration
@@ -130,5 +83,57 @@ class RolloutLedger:
         return done.version
 
 
-def _past_item_of(key: ServiceKey) -> str:
-    return _PAST + item_of(key).removeprefix(NEWEST)
+class RolloutLedger(RecordItems):
+    """Reads and writes rollouts with a node's rights. Methods raise `SsGovernError`s."""
+
+    async def read(self, item: str) -> StoredRollout | None:
+        """Return the rollout in an item, or None if there is none."""
+        version, found = await self._read(Rollout, item)
+        return None if found is None else StoredRollout(version, found)
+
+    async def write(self, rollout: Rollout, if_version: int) -> int:
+        """Store a service's newest rollout; return the item's new version."""
+        labels = {ACTIVE: "true"}
+        if rollout.only_keeps_out:
+            is_needed = rollout.kept_out or rollout.admitted or rollout.takeover
+            labels = {KEEPING_OUT: "true"} if is_needed else {}
+        return await self._write(item_of(rollout.key), rollout, if_version, labels)
+
+    async def compact(self, key: ServiceKey) -> None:
+        """Drop the intermediate states of an ended rollout."""
+        await (await self._items()).purge(item_of(key))
+
+    async def past(self, key: ServiceKey) -> list[Rollout]:
+        """Return the rollouts that were archived, newest first."""
+        _, found = await self._read(_PastRollouts, item_of(key, _PAST))
+        return [] if found is None else found.rollouts
+
+    async def archive(self, rollout: Rollout) -> None:
+        """Keep a summary of an ended rollout, before the next one replaces it."""
+        item = item_of(rollout.key, _PAST)
+        version, found = await self._read(_PastRollouts, item)
+        older = [e for e in (found.rollouts if found else ()) if e.number < rollout.number]
+        events = rollout.events[:1] + rollout.events[1:][-_PAST_EVENTS_MAX:]
+        marks: dict[str, object] = {"disabled": {}, "weights": {}, "cohort": [], "kept_out": []}
+        marks |= {"last_cohort": [], "takeover": None, "readers": [], "unwatched": []}
+        summary = rollout.model_copy(update={"events": events, "tally": Tally(), **marks})
+        kept = _PastRollouts(rollouts=[summary, *older][: limits.ROLLOUT_HISTORY_MAX])
+        await self._write(item, kept, version, {})
+
+    async def changed_since(self, namespace: str, since_ms: int) -> list[Rollout]:
+        """Return the newest rollout of each service, if it is active or has changed since then.
+
+        An empty `namespace` stands for all. The counts of routes are left out, for their size.
+        """
+        listed = await (await self._items()).items(prefix_of(namespace, NEWEST))
+        wanted = [
+            each
+            for each in listed
+            if each.version.published_at_ms >= since_ms or ACTIVE in each.version.labels
+        ]
+        wanted.sort(key=lambda each: -each.version.published_at_ms)
+        found = [await self.read(each.name) for each in wanted[: limits.ROLLOUT_LISTED_MAX]]
+        rollouts = [each.rollout for each in found if each is not None]
+        for rollout in rollouts:
+            rollout.tally.routes = {}
+        return rollouts

@@ -42,5 +42,18 @@ ROLLOUT_HISTORY_MAX = 20
 """The ended rollouts that are kept for each service."""
 ROLLOUT_COHORT_MAX = 100
 """The most instances on a trial. Each takes two names of its audience."""
+ROLLOUT_HOLD_MS = 600_000
+"""A winner that has had fewer instances for this long was scaled down, or has been replaced."""
+ROLLOUT_ROUTES_READ_MS = 3_000
+"""How often a rollout that has taken over from a team's route reads the team's routes."""
+ROLLOUT_READERS_MAX = 200
+"""The other readers of an item that its rollout watches. As many more are named."""
+
+DEPLOYMENT_JUDGED_MS = 900_000
+"""A deployment is judged by the calls in at most this long after its start."""
+DEPLOYMENTS_KEPT_MAX = 20
+"""The verdicts that are kept for each service."""
+DEPLOYMENTS_MAX = 10_000
+"""The deployments that may wait in a node to be recorded."""
 
 assert ROLLOUT_RENEWAL_MS < ROLLOUT_LEASE_MS <= ROLLOUT_BASELINE_MS

@@ -20,8 +20,10 @@ from ssgovern.capabilities.rollouts.evidence import (
     STALLED_MS,
     await_recovery,
     has_harmed_both,
+    has_harmed_reader,
     has_struck,
     lacks,
+    lacks_readers,
 )
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
@@ -116,7 +118,7 @@ def advance(rollout: Rollout, seen: Seen) -> None:
     elif rollout.percent and seen.now_ms >= rollout.until_ms:
         # Callers have fallen back by their own clocks. That is no fault of the new version.
         withdraw(rollout, seen.now_ms, "unjudged")
-    elif not (has_struck(rollout, seen) or has_harmed_both(rollout, seen)):
+    elif not any(test(rollout, seen) for test in (has_struck, has_harmed_both, has_harmed_reader)):
         _proceed(rollout, seen)
 
 
@@ -168,6 +170,8 @@ def admit(rollout: Rollout, version: str) -> None:
         raise NotFoundError(f"cannot admit {version or 'a version'}: {choice}")
     rollout.kept_out = [each for each in out if each != version]
     rollout.admitted.append(version)
+    if hold := rollout.hold:
+        hold.begin([*hold.holds, version])
     rollout.is_tidy |= version in (
         rollout.old_versions if rollout.state == "done" else [rollout.plan.to]
     )
@@ -239,7 +243,7 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
             enter(rollout, "held", now_ms)
         elif not rollout.is_on_hold:
             shift(rollout, step, now_ms)
-    elif lacking := lacks(rollout, seen.doubtful):
+    elif lacking := lacks_readers(rollout, seen) or lacks(rollout, seen.doubtful):
         wait(rollout, *lacking)
     elif rollout.is_on_hold:
         return

@@ -69,6 +69,7 @@ class RolloutPlan(Record):
         description="rising percentages, and `confirm` where a person decides; 100 follows",
     )
     sticky: Text = Field(default="", description="keeps a user on one side: `header:x-user`")
+    cookie: bool = Field(default=True, description="a gateway keeps each browser on one version")
     by: Literal["shares", "weights"] = Field(
         default="shares", description="`weights` also sets the weights of the new instances"
     )
@@ -106,6 +107,7 @@ class RolloutEvent(Record):
     new_on_route: CallSummary | None = None
     old_on_route: CallSummary | None = None
     is_shared: bool = Field(default=False, description="whether `new` counts both versions")
+    reader: str = Field(default="", description="another service that the item made worse")
     is_alone: bool = Field(default=False, description="whether only the new version could serve")
 
 
@@ -114,6 +116,26 @@ class RolloutWarning(Record):
 
     kind: Literal["callers", "unconfirmed", "no-calls"]
     detail: str = Field(default="", description="such as the callers that cannot obey shares")
+
+
+class Takeover(Record):
+    """The team's route in whose place a rollout steers, and holds back later versions."""
+
+    digest: str = Field(description="of where that route sends calls")
+    rule: str = ""
+    sticky: str = ""
+    order: int = Field(default=0, description="that of the rollout's rules")
+    earlier: list[object] = Field(default=[], description="the matches that stay with the team")
+    holds: list[str] = Field(default=[], description="the versions that get calls between rollouts")
+    instances: int = Field(default=0, description="how many of theirs were lately healthy")
+    fewer_since_ms: int = 0
+    yielded_ms: int = Field(default=0, description="since when other versions get calls too")
+    is_told: bool = Field(default=False, description="whether that went to the receivers")
+
+    def begin(self, versions: list[str]) -> None:
+        """Hold back all other versions from now on."""
+        self.holds, self.is_told = [*versions], False
+        self.instances = self.fewer_since_ms = self.yielded_ms = 0
 
 
 class Rollout(Record):
@@ -142,6 +164,10 @@ class Rollout(Record):
     kept_out: list[str] = Field(
         default=[], description="rolled-back versions that get no calls until they are admitted"
     )
+    takeover: Takeover | None = None
+    is_proxied: bool = Field(default=False, description="whether a gateway or proxy calls it")
+    readers: list[str] = Field(default=[], description="other services that follow the item")
+    unwatched: list[str] = Field(default=[], description="those whose calls are not compared")
 
     state: State
     since_ms: int
@@ -226,8 +252,24 @@ class Rollout(Record):
 
     @property
     def only_keeps_out(self) -> bool:
-        """Whether `kept_out` and `admitted` are all that a driver has to act on."""
+        """Whether `kept_out`, `admitted` and `hold` are all that a driver has to act on."""
         return self.state == "proposed" or (self.is_tidy and self.is_told)
+
+    @property
+    def hold(self) -> Takeover | None:
+        """The takeover, while it keeps new versions without calls."""
+        is_between = self.is_decided or self.state == "proposed" or self.plan.config
+        return self.takeover if self.takeover and self.takeover.holds and is_between else None
+
+    @property
+    def sticky(self) -> str:
+        """The key that keeps a user on one side: the plan's, or that of the team's split."""
+        return self.plan.sticky or (self.takeover.sticky if self.takeover else "")
+
+    @property
+    def may_keep_browsers(self) -> bool:
+        """Whether a cookie may be keeping all of a few users on the old version."""
+        return self.plan.cookie and self.is_proxied and bool(self.plan.to) and self.percent < ALL
 
     def instances_for(self, percent: float) -> int:
         """Return the number of new instances that a share of the traffic needs."""

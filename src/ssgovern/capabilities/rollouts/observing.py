@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import limits, verdicts, wording
+from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import ALL, Rollout
@@ -22,11 +24,15 @@ from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, AlarmLedger, Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallsOverTime, RouteCount, route_key
+from ssgovern.capabilities.telemetry.changes.listing import shared_items
+from ssgovern.capabilities.telemetry.console.addresses import records_of
 from ssgovern.capabilities.telemetry.ingest.batch import CallView
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
-from ssgovern.model import Instance
+from ssgovern.errors import DeadlineExceededError
+from ssgovern.model import Instance, ServiceKey
 
+T = TypeVar("T")
 _Text = Callable[[int], str]
 """Returns a sentence in a language."""
 
@@ -84,6 +90,15 @@ class Observer(Protocol):
     async def tell_to_stop(self, rollout: Rollout) -> None:
         """Ask the receivers to stop a worker's new instances. Repeating this sends it once."""
 
+    async def tell_yield(self, rollout: Rollout, since_ms: int) -> None:
+        """Tell the receivers that the hold has yielded. Repeating this sends it once."""
+
+    async def tell_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
+        """Send the receivers a deployment's verdict. Repeating this sends it once."""
+
+    async def readers(self, rollout: Rollout) -> set[str]:
+        """Return the registered services whose SDK follows the rollout's item."""
+
 
 class TelemetryObserver:
     """Implements `Observer` with the cluster's collectors."""
@@ -101,7 +116,9 @@ class TelemetryObserver:
         """Return every interval that begins in a range, and note in the rollout what they lack."""
         scope = rollout.namespace, rollout.service, since_ms, until_ms
         counted, own = await self._reader.counts(*scope), None
-        if _is_apportioned(rollout) and any(each.is_proxied for each in counted.routes or ()):
+        is_proxied = any(each.is_proxied for each in counted.routes or ())
+        rollout.is_proxied |= is_proxied
+        if _is_apportioned(rollout) and is_proxied:
             own = await self._reader.series(*scope, side="callee")
             rollout.cautions["apportioned"] = ""
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
@@ -175,6 +192,31 @@ class TelemetryObserver:
             rollout, f":{stalled_step(rollout)}", now_ms, title, [(line(0), line(1))]
         )
 
+    async def tell_yield(self, rollout: Rollout, since_ms: int) -> None:
+        """Tell the receivers that the hold has yielded. Repeating this sends it once."""
+        title = partial(wording.hold, rollout)
+        await self._notify(rollout, f":yield {since_ms}", since_ms, title, [])
+
+    async def tell_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
+        """Send the receivers a deployment's verdict. Repeating this sends it once."""
+        name, version = key.service, deployment.version
+        notice = Notice(
+            id=f"deployment:{item_of(key)}:{version}:{deployment.started_ms}",
+            kind="deployments",
+            namespace=key.namespace,
+            service=name,
+            time_ms=now_ms,
+            title=(f"{name} is worse since {version} started", f"{name} 在 {version} 启动后变差了"),
+            lines=[deployment.detail],
+            path=records_of("changes", key),
+        )
+        await AlarmOperations(self._telemetry, self._cluster, None).notify(notice)
+
+    async def readers(self, rollout: Rollout) -> set[str]:
+        """Return the registered services whose SDK follows the rollout's item."""
+        shared = await shared_items(self._cluster, rollout.namespace, [rollout.service])
+        return shared.readers.get(rollout.key._replace(service=rollout.plan.config), set())
+
     async def _notify(
         self,
         rollout: Rollout,
@@ -194,6 +236,15 @@ class TelemetryObserver:
             path=wording.page_of(rollout.key),
         )
         await AlarmOperations(self._telemetry, self._cluster, None).notify(notice)
+
+
+async def in_time(call: Awaitable[T]) -> T:
+    """Wait for an `Observer`, but not for long. Raises DeadlineExceededError."""
+    try:
+        async with asyncio.timeout(limits.ROLLOUT_COLLECTOR_MS / 1000):
+            return await call
+    except TimeoutError:
+        raise DeadlineExceededError("the collector does not answer in time") from None
 
 
 def stalled_step(rollout: Rollout) -> int:

@@ -110,8 +110,12 @@ class RolloutOperations:
             weights={} if last is None else last.weights,
             kept_out=[] if last is None else last.kept_out,
             admitted=[] if last is None else last.admitted,
+            takeover=None if last is None else last.hold,
         )
         is_approved = await starting.survey(rollout, last, instances, registry, service.observer)
+        if plan.config:
+            may_read = partial(self._may_read, key)
+            await starting.survey_readers(rollout, registry, service.observer, may_read)
         if plan.ignore or rollout.is_alone:
             self._check_upgraded("ignore a sign" if plan.ignore else "do without an old version")
         if is_approved or not service.config.is_protected(_item_of(key, plan)):
@@ -178,6 +182,13 @@ class RolloutOperations:
             )
         if asked.number not in (0, rollout.number) or asked.step not in (None, rollout.step):
             raise RevisionConflictError("the rollout has changed in the meantime: check its status")
+
+    def _may_read(self, beside: ServiceKey, service: str) -> bool:
+        try:
+            self._check("read", beside._replace(service=service))
+        except PermissionDeniedError:
+            return False
+        return True
 
     def _may_abort(self, rollout: Rollout, item: ServiceKey) -> bool:
         """Whether a caller that may not publish a rollout's item can end the rollout."""

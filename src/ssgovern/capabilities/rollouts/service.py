@@ -15,6 +15,9 @@ from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.item import CONFIG, Item
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts.deployments.driver import DeploymentDriver
+from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS
+from ssgovern.capabilities.rollouts.deployments.versions import RunningVersions
 from ssgovern.capabilities.rollouts.driver import RolloutDriver
 from ssgovern.capabilities.rollouts.ledger import ACTIVE, KEEPING_OUT, NEWEST, RolloutLedger
 from ssgovern.capabilities.rollouts.model import Rollout
@@ -32,8 +35,6 @@ from ssgovern.service.audit import Audit
 from ssgovern.service.registry import RegistryService
 
 _logger = logging.getLogger("ssgovern.rollouts")
-
-_FIRST = topic_of(CONFIG, ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, NEWEST))
 
 
 class RolloutService:
@@ -59,15 +60,24 @@ class RolloutService:
         self.observer = TelemetryObserver(services["telemetry"], cluster, runtime.wall_ms)
 
     async def drive(self) -> None:
-        """Keep one task for each rollout that is this node's to drive, until cancelled."""
+        """Keep one task for each rollout that is this node's to drive, and one for deployments."""
         tasks: dict[ServiceKey, asyncio.Task[None]] = {}
+        versions = RunningVersions(self.registry)
+        deployments = DeploymentDriver(self.cluster, self.observer, self.runtime.wall_ms)
+        judging: asyncio.Task[None] | None = None
         async with TaskGroup() as group:
             while True:
                 await asyncio.sleep(limits.ROLLOUT_ROUND_MS / 1000)
                 tasks = {topic: task for topic, task in tasks.items() if not task.done()}
-                for topic in self._ledgers():
+                for topic in self._ledgers(NEWEST):
                     if topic not in tasks and self._is_mine(topic):
                         tasks[topic] = group.create_task(self._drive_one(topic), name="rollout")
+                started = versions.look(self.runtime.wall_ms())
+                deployments.noticed += (each for each in started if self._leads(each[0]))
+                if judging is None or judging.done():
+                    items = [e.service for e in self._ledgers(DEPLOYMENTS) if self._is_mine(e)]
+                    if items or deployments.noticed:
+                        judging = group.create_task(_judge(deployments, items), name="deployments")
 
     async def _drive_one(self, topic: ServiceKey) -> None:
         wall_ms = self.runtime.wall_ms
@@ -83,9 +93,10 @@ class RolloutService:
                 await asyncio.sleep(limits.ROLLOUT_RENEWAL_MS / 1000)
             await asyncio.sleep(limits.ROLLOUT_ROUND_MS / 1000)
 
-    def _ledgers(self) -> Iterator[ServiceKey]:
-        for topic in self.registry.directories.like(_FIRST.group).after(_FIRST):
-            if topic[:2] != _FIRST[:2] or not topic.service.startswith(NEWEST):
+    def _ledgers(self, kind: str) -> Iterator[ServiceKey]:
+        first = topic_of(CONFIG, ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, kind))
+        for topic in self.registry.directories.like(first.group).after(first):
+            if topic[:2] != first[:2] or not topic.service.startswith(kind):
                 return
             yield topic
 
@@ -97,10 +108,12 @@ class RolloutService:
         if self._active.get(topic, (0, False))[0] != item.revision:
             labels = () if item.present is None else item.present.labels
             self._active[topic] = item.revision, ACTIVE in labels or KEEPING_OUT in labels
-        if self._active[topic][1]:
-            with suppress(SsGovernError):
-                self.registry.placement.check_write(shard_of(*topic))
-                return True
+        return self._active[topic][1] and self._leads(topic)
+
+    def _leads(self, topic: ServiceKey) -> bool:
+        with suppress(SsGovernError):
+            self.registry.placement.check_write(shard_of(*topic))
+            return True
         return False
 
     def _on_verdict(self, rollout: Rollout) -> None:
@@ -109,6 +122,15 @@ class RolloutService:
         action = "promote_rollouts" if rollout.state == "retiring" else "abort_rollouts"
         who = Principal(author_of(rollout), "")
         self.audit.note(who, "", "rollout", action, "/".join(rollout.key), detail=outcome)
+
+
+async def _judge(deployments: DeploymentDriver, items: list[str]) -> None:
+    try:
+        await deployments.run_round(items)
+    except Exception:
+        # Verdicts steer nothing, so they must not stop the node.
+        _logger.exception("judging deployments failed")
+        await asyncio.sleep(limits.ROLLOUT_RENEWAL_MS / 1000)
 
 
 @asynccontextmanager

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 
-from ssgovern.capabilities.rollouts import limits, steering
+from ssgovern.capabilities.rollouts import limits, steering, takeover
 from ssgovern.capabilities.rollouts.evidence import has_incoming_calls
 from ssgovern.capabilities.rollouts.model import (
     ALL,
@@ -26,7 +26,7 @@ from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RouteRule, Rule, RuleDocument
 from ssgovern.capabilities.rules.language.values import suggestion
-from ssgovern.capabilities.rules.store import RuleStore, rules_for
+from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
@@ -93,6 +93,8 @@ def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -
     if last.state not in PROMOTED or not plan.to or last.plan.to != plan.to:
         return False
     versions = {each.version for each in steering.serving(last, instances)} - {*last.kept_out}
+    if (hold := last.hold) and not hold.yielded_ms:
+        versions &= {*hold.holds}
     return plan.to in versions and (not last.is_tidy or versions == {plan.to})
 
 
@@ -115,9 +117,10 @@ async def survey(
         rollout.old_instances = len(running)
         is_approved = await _survey_item(rollout, registry)
     else:
-        _survey_versions(rollout, last, instances, running)
+        stored = await RuleStore(registry, rollout.group).stored(rollout.service)
+        _survey_versions(rollout, last, instances, _take_over(rollout, stored, running))
         rollout.is_grpc = any(e.metadata.get("protocol", "").lower() == "grpc" for e in instances)
-        await _survey_callers(rollout, instances, registry)
+        await _survey_callers(rollout, instances, stored, registry)
     if rollout.is_alone:
         # Only telemetry remembers a version that came without a rollout. It may be down too.
         with suppress(UnavailableError):
@@ -132,6 +135,35 @@ async def survey(
     if plan.fail_on:
         await _survey_alarms(rollout, registry, observer)
     return is_approved
+
+
+def _take_over(
+    rollout: Rollout, stored: Sequence[StoredDocument], running: Sequence[Instance]
+) -> Sequence[Instance]:
+    """Take over from the team's route; return the instances but for other held-back versions."""
+    route = takeover.team_route(stored, rollout.started_ms)
+    takeover.follow(rollout, route)
+    if route is None:
+        return running
+    selects = rollout.hold.holds.__contains__ if rollout.hold else route.selects
+    served = {each.version for each in running if selects(each.version)}
+    if served == {rollout.plan.to} and any(each.version not in served for each in running):
+        raise RevisionConflictError(f"{rollout.plan.to} already gets the calls of {route.rule.id}")
+    if not served:
+        return running
+    return [each for each in running if selects(each.version) or each.version == rollout.plan.to]
+
+
+async def survey_readers(
+    rollout: Rollout, registry: Registry, observer: Observer, may_read: Callable[[str], bool]
+) -> None:
+    """Record the other services that follow a rollout's item, and which of them it can watch."""
+    followers = await registry.configuration.followers(rollout.plan.config, group=rollout.group)
+    # A port's client is called `orders (Nacos)` if its application is known.
+    of_ports = {e.service for e in followers.subscribers if e.port and e.service != e.client_name}
+    names = sorted({*of_ports, *await observer.readers(rollout)} - {rollout.service, ""})
+    rollout.readers = [*filter(may_read, names)][: limits.ROLLOUT_READERS_MAX]
+    rollout.unwatched = sorted({*names} - {*rollout.readers})[: limits.ROLLOUT_READERS_MAX]
 
 
 def _survey_versions(
@@ -186,10 +218,12 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
 
 
 async def _survey_callers(
-    rollout: Rollout, instances: Sequence[Instance], registry: Registry
+    rollout: Rollout,
+    instances: Sequence[Instance],
+    stored: Sequence[StoredDocument],
+    registry: Registry,
 ) -> None:
     store, name = RuleStore(registry, rollout.group), DocumentName.of_rollout(rollout.service)
-    stored = await store.stored(rollout.service)
     if any(each.name == name and not each.is_of_rollout for each in stored):
         raise RevisionConflictError(
             f"the document {name.title} is reserved for rollouts: give yours another `part`"
@@ -199,7 +233,9 @@ async def _survey_callers(
     documents = [each.document for each in stored if each.document and not each.is_of_rollout]
     rollout.has_mixed_rule = any(_mixes_versions(e) for each in documents for e in each.rules)
     share = next(each for each in rollout.plan.steps if each != "confirm")
-    first = rollout.model_copy(update={"percent": share, "until_ms": rollout.started_ms})
+    first = rollout.model_copy(
+        update={"state": "shifting", "percent": share, "until_ms": rollout.started_ms}
+    )
     try:
         checked = await store.check(steering.route_text(first))
         _check_not_hidden(checked.document, documents)
@@ -253,8 +289,9 @@ def _check_not_hidden(own: RuleDocument, others: Sequence[RuleDocument]) -> None
     for rule, before in hidden_rules([own, *routes]):
         if rule.document == own.title and before.document != own.title:
             raise InvalidArgumentError(
-                f"{before.id} already decides where these calls go. Delete that rule or turn it "
-                "off, and start the rollout again. In between, all running versions get calls"
+                f"{before.id} already decides where these calls go, and a rollout can take over "
+                "only from a rule that selects versions and does nothing else. Change that rule, "
+                "and start the rollout again"
             )
 
 

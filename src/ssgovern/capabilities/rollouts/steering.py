@@ -22,13 +22,13 @@ from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
+from ssgovern.capabilities.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
 from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.capabilities.sites.copies import site_of
 from ssgovern.model import Instance, Status
 
-_ORDER = 1_000
-"""A team's own rules, such as those for testers, come first."""
+_ACCEPTED = "accepted version"
 _WEIGHED_PERCENT_MAX = 99.0
 """Old instances keep their weights, so that callers can fall back to them without a driver."""
 
@@ -181,23 +181,36 @@ def route_text(rollout: Rollout, *, has_losers: bool = True) -> str:
 
     The new version's share ends by itself at `until`, and the next rule selects the old version.
     """
-    if not (rules := _rules(rollout, has_losers=has_losers)):
+    rules = _rules(rollout, has_losers=has_losers)
+    place: dict[str, object] = {"order": ROLLOUT_ORDER}
+    if taken := rollout.takeover:
+        rules, place = rules or [{"name": "every version"}], {"order": taken.order}
+        if taken.earlier:
+            place["match"] = {"not": {"any": taken.earlier}}
+    if not rules:
         return ""
     lines = [
         f"# Rollout {rollout.number} writes this document. Steer it with `ss-govern rollout`.",
         *("kind: route", f"service: {_quoted(rollout.service)}", "part: rollout", "rules:"),
     ]
     for rule in rules:
-        fields = {**rule, "order": _ORDER}.items()
+        fields = (rule | place).items()
         lines += [f"{' ' if n else '-'} {name}: {_quoted(e)}" for n, (name, e) in enumerate(fields)]
     return "\n".join(lines) + "\n"
+
+
+def has_hold(route: ConfigVersion) -> bool:
+    """Whether a version of the rollout's document holds back new versions."""
+    return _quoted(_ACCEPTED).encode() in (route.content or b"")
 
 
 def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
     def but(*versions: str) -> list[str]:
         return [f"!{_pattern(e)}" for e in dict.fromkeys((*versions, *rollout.kept_out)) if e]
 
-    to, olds = rollout.plan.to, rollout.old_versions
+    to, olds = "" if rollout.state == "proposed" else rollout.plan.to, rollout.old_versions
+    if (hold := rollout.hold) and not hold.yielded_ms and all(hold.holds):
+        return [{"name": _ACCEPTED, "to": {"version": [*map(_pattern, hold.holds)]}}]
     if rollout.state in ROLLED_BACK and to and not rollout.is_tidy:
         return [{"name": "not the new version", "to": {"version": but(to)}}]
     if not (to and olds) or (rollout.is_over and not has_losers):
@@ -226,7 +239,11 @@ def _share(rollout: Rollout, new: list[str], old: list[str]) -> dict[str, object
     ]
     # The other end of the split selects other sticky users, in case one of them caused the strike.
     found: dict[str, object] = {"until": until, "split": split[::-1] if rollout.strikes else split}
-    return found | ({"sticky": rollout.plan.sticky} if rollout.plan.sticky else {})
+    if rollout.sticky:
+        found["sticky"] = rollout.sticky
+    elif rollout.plan.cookie:
+        found["note"] = f"{BROWSER_STEP}{rollout.shifted_ms}"
+    return found
 
 
 def _pattern(version: str) -> str:

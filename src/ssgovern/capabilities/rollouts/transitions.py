@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
@@ -16,7 +16,7 @@ from ssgovern.capabilities.rollouts.model import (
     State,
     Wait,
 )
-from ssgovern.capabilities.rollouts.tally import Tally
+from ssgovern.capabilities.rollouts.tally import Baseline, Tally
 
 PAUSE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 """So that no call of the first try is counted in the second."""
@@ -43,6 +43,10 @@ class Seen(NamedTuple):
     """`pending` or `unread`, and the alarm of `fail_on` that is so."""
     before: Sequence[Interval] | None = None
     """The calls before the change, once they have been read; see `needs_history`."""
+    readers: Mapping[str, Baseline] = {}
+    """How the item's other readers have fared since all have it, as far as that has been read."""
+    is_followed: bool = True
+    """Whether any program follows the item."""
 
 
 def await_instances(rollout: Rollout, now_ms: int) -> None:
@@ -130,6 +134,9 @@ def decide(
     if was_proposed:
         # Nobody has approved that it changes anything.
         rollout.state, rollout.is_tidy, rollout.is_told = "rolled-back", True, True
+        rollout.takeover = rollout.hold
+    elif rollout.takeover and rollout.plan.to:
+        rollout.takeover.begin([rollout.plan.to] if state == "retiring" else rollout.old_versions)
     keep_out(rollout)
 
 

@@ -68,6 +68,10 @@ _TEXTS = {
         "A person promoted it, so not every step was judged to its end.",
         "有人手动推进了发布，因此并非每一步都评判完毕。",
     ),
+    "at-start": (
+        "Values that a program reads only when it starts were not tried.",
+        "程序只在启动时读取的值没有得到试用。",
+    ),
     "never": (
         (
             "A rollout never checks response bodies, the content and duration of streams and "
@@ -135,12 +139,14 @@ def _notes(rollout: Rollout, language: int) -> list[str]:
         "only-logs": has_only_logs,
         "ignored": comma.join(rollout.plan.ignore),
         "forced": any(each.cause == "promoted" for each in rollout.events),
+        "at-start": rollout.plan.config,
         "never": True,
     }
     names = {"new": wording.new_name(rollout, language), "service": rollout.service}
     gaps = [each for each in ("collector", "apportioned") if each in rollout.cautions]
     sentences = [wording.caveat(rollout, tally.new.summary(), language)]
     sentences += [wording.warning(rollout, each, language) for each in gaps]
+    sentences.append(wording.readers(rollout, language))
     return [
         *(_sentence(each, language) for each in sentences if each),
         *(_TEXTS[k][language].format(detail=e, **names) for k, e in details.items() if e),

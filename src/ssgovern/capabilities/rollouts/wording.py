@@ -171,6 +171,20 @@ _WAITS: dict[Wait, tuple[str, str]] = {
     ),
 }
 _LACKS = {
+    "unfollowed": (
+        (
+            "no program follows the item, so {new} is not being tried. Programs that read it only "
+            "at start need a restart. To continue, run `ss-govern rollout promote`"
+        ),
+        (
+            "没有程序监听该配置项，因此 {new} 没有得到试用。只在启动时读取它的程序需要重启。"
+            "要继续，请执行 `ss-govern rollout promote`"
+        ),
+    ),
+    "readers": (
+        "waiting for more calls to the other services that read the item",
+        "正在等待读取该配置项的其他服务的更多调用",
+    ),
     "both": (
         "the whole service looks worse than before {new}, so the step waits",
         "整个服务看起来比 {new} 上线前更差，这一步会继续等待",
@@ -261,6 +275,28 @@ _KEPT_OUT = (
         "{names} 在有其他健康版本时不会收到调用，重启后也是如此。"
         "要放行，请重新发布该版本，或执行：{command}"
     ),
+)
+_TAKEOVER = {
+    "steers": ("the rollout takes over from {rule}", "本次发布接管了 {rule}"),
+    "holds": (
+        "in place of {rule}, only {held} gets calls until a rollout or a change of that rule",
+        "在下一次发布或 {rule} 被修改之前，该规则的调用只发往 {held}",
+    ),
+    "yields": (
+        "the instances of {held} are being replaced, so new versions get calls without a rollout",
+        "{held} 的实例正在被替换，因此新版本未经灰度发布就会收到调用",
+    ),
+}
+_READERS = (
+    ("other readers that are watched in the last step: {}", "在最后一步受到观察的其他读取方：{}"),
+    (
+        "other readers that are not judged, for lack of calls or of a right to them: {}",
+        "因没有调用或无权查看而未经评判的其他读取方：{}",
+    ),
+)
+_READER_HARMED = (
+    "{detail} also reads the item, and is worse with {new} than before",
+    "{detail} 也读取该配置项，使用 {new} 后比之前更差",
 )
 _ON_HOLD = (
     "on hold: promote the rollout to continue. It is still rolled back if {new} is worse",
@@ -441,6 +477,8 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
     text = _filled(_SIGNS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
     if event.is_shared:
         text = _filled(_SHARED[event.state], rollout, language, "")
+    elif event.reader:
+        text = _filled(_READER_HARMED, rollout, language, event.reader)
     elif event.new_on_route is not None and not event.new_on_route.signs and event.sign == "4xx":
         text = _filled(_LOST_ROUTE, rollout, language, event.route)
     elif event.route:
@@ -511,6 +549,21 @@ def kept_out(rollout: Rollout, language: int = 0) -> str:
         return ""
     command = command_line(rollout.key, "rollout admit", rollout.service, out[-1])
     return _KEPT_OUT[language].format(names=", ".join(reversed(out)), command=command)
+
+
+def hold(rollout: Rollout, language: int = 0) -> str:
+    """Say what has become of the team's own route; empty if it has none."""
+    if (taken := rollout.takeover) is None:
+        return ""
+    how = "steers" if rollout.hold is None else "yields" if taken.yielded_ms else "holds"
+    return _TAKEOVER[how][language].format(rule=taken.rule, held=", ".join(taken.holds))
+
+
+def readers(rollout: Rollout, language: int = 0) -> str:
+    """Name the other services that follow the item."""
+    watched = [each for each in rollout.readers if each not in rollout.unwatched]
+    pairs = zip(_READERS, (watched, rollout.unwatched), strict=True)
+    return ("; ", "；")[language].join(e[language].format(", ".join(n)) for e, n in pairs if n)
 
 
 def stall(rollout: Rollout, language: int = 0) -> str:
@@ -629,16 +682,20 @@ def outcome(rollout: Rollout, language: int = 0) -> str:
     return _explained(_filled(texts, rollout, language, ""), rollout, verdict, language)
 
 
+def grounds(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
+    """Give only the cause of an event, and its counts."""
+    return _explained("", rollout, happened, language)
+
+
 def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: int) -> str:
-    cause = _cause(rollout, happened, language)
-    parts = [f"{what}{(': ', '：')[language]}{cause}" if cause else what]
+    parts = [(": ", "：")[language].join(filter(None, (what, _cause(rollout, happened, language))))]
     new, old = happened.new, happened.old
     if happened.new_on_route and happened.old_on_route:
         on_route = counts(rollout, happened.new_on_route, happened.old_on_route, language)
         parts.append(("On that route, {}", "该路由上，{}")[language].format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):
         parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared))
-    return (". ", "。")[language].join(parts)
+    return (". ", "。")[language].join(filter(None, parts))
 
 
 def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str) -> str:

@@ -17,7 +17,7 @@ from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutWarning
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rollouts.starting import completed
-from ssgovern.capabilities.rollouts.tally import Calls
+from ssgovern.capabilities.rollouts.tally import Baseline, Calls
 from ssgovern.capabilities.rollouts.transitions import Seen
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
@@ -661,3 +661,20 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
     assert found["fails 5 %"]["rolled_back"] >= 0.99
     assert found["fails every call"]["p95_s"] <= 45
     assert max(each["p95_s"] for name, each in found.items() if "always" in name) <= 60
+
+
+def test_browsers_that_all_stay_on_the_old_version_are_no_silence() -> None:
+    run = Run()
+    run.rollout.is_proxied = True
+    assert (run.wait(1_000, Calls()), run.causes()) == (("judging", 50), [])
+    assert run.wait(400, Calls(signs={"waiting": 9})) == ("rolled-back", 0)
+
+
+def test_an_item_is_not_promoted_without_followers_or_past_a_harmed_reader() -> None:
+    run = Run(config="shared.yaml")
+    run.rollout.readers = ["cart"]
+    assert run.wait(1_000, is_followed=False) == ("judging", 5)
+    assert "no program follows" in wording.waiting(run.rollout)
+    assert run.wait(2_000) == ("watching", 100)
+    assert run.wait(300, readers={"cart": Baseline(harm="failing")}) == ("rolled-back", 0)
+    assert "cart also reads the item" in wording.outcome(run.rollout)

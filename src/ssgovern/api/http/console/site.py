@@ -80,6 +80,15 @@ class OverviewPart(NamedTuple):
     notes: Sequence[str] = ()
 
 
+class ItemRollout(NamedTuple):
+    """Lets the editor of configuration start a rollout."""
+
+    label: str
+    """The label of an audience that no program is in. The version waits there as a trial."""
+    start: Callable[[ConsoleCall, ServiceKey, str], Awaitable[Response]]
+    """Starts a service's rollout of an item's trial."""
+
+
 class SearchHit(NamedTuple):
     """One result of the search box."""
 
@@ -143,6 +152,7 @@ class Site:
         """The functions that find services that need attention. They must not raise."""
         self.steered: Callable[[ConsoleCall, ServiceKey], Awaitable[Steered]] = _unsteered
         """Finds the instances on which a rollout would undo a change. It must not raise."""
+        self.item_rollout: ItemRollout | None = None
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""
 

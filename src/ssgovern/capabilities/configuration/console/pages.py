@@ -246,9 +246,10 @@ class ConfigPages:
             overtaken = await self._merged(call, key, began, present, wanted)
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
         seen, back = _fingerprint(wanted), _back(call)
+        owner = re.split("[./]", key.service.removeprefix("@"))[0]
         return html(
             renderer.piece(
-                "config_review", key, present, changed, is_same, began, seen, overtaken, back
+                "config_review", key, present, changed, is_same, began, seen, overtaken, back, owner
             )
         )
 
@@ -310,6 +311,8 @@ class ConfigPages:
                 if _field(form, "seen") != _fingerprint(wanted):
                     raise InvalidArgumentError(renderer.say("review_again"), field="content")
                 secret = _secret_of(form)
+                if _field(form, "to") == "rollout":
+                    return await self._roll_out(call, wanted, at, form)
                 if _field(form, "to") == "some":
                     wanted.audience.CopyFrom(_audience_of(renderer, form))
             case "restore":
@@ -344,6 +347,32 @@ class ConfigPages:
             )
         done = "did_config_delete" if action == "delete" else "did_config_publish"
         return action_response(renderer.say(done, name=key.service, n=number))
+
+    async def _roll_out(
+        self,
+        call: ConsoleCall,
+        wanted: pb.ConfigVersion,
+        at: int,
+        form: Mapping[str, Sequence[str]],
+    ) -> Response:
+        """Publish a version to no program yet, and start its rollout."""
+        key, stored, rollout = key_of(call), self._stored(call), self._site.item_rollout
+        assert rollout is not None, "every node has rollouts"
+        service = valid_key(key.namespace, key.group, _field(form, "service").strip())
+        wanted.audience.CopyFrom(
+            pb.ConfigAudience(percent=100, labels={rollout.label: service.service})
+        )
+        answer = await stored.publish(key, wanted, if_version=at, secret=_secret_of(form))
+        call.queries.forget(of_versions(key))
+        if not (number := answer.version.version):
+            call.queries.forget(of_proposals(key.namespace, key.group))
+            return action_response(call.renderer.say("rollout_proposed", name=service.service))
+        try:
+            return await rollout.start(call, service, key.service)
+        except SsGovernError:
+            # A trial that nobody rolls out would block the editor.
+            await stored.publish(key, pb.ConfigVersion(restores=at), if_version=number)
+            raise
 
     async def _decide(
         self, call: ConsoleCall, key: ServiceKey, number: int, *, approve: bool

@@ -370,6 +370,12 @@ TEXTS: dict[str, tuple[str, str]] = {
     "share_wrong": ("a share is a whole number from 1 to 100", "比例是 1 到 100 的整数"),
     "publish_to": ("Publish to", "发布到"),
     "publish_all": ("all programs", "全部程序"),
+    "publish_rollout": ("in steps, with automatic rollback", "逐步发布，变差时自动回滚"),
+    "rollout_service": ("Try it first on the service", "先在此服务上试用"),
+    "rollout_proposed": (
+        "The change needs approval. After that, start its rollout on the page of {name}.",
+        "该变更需要审批。批准后，请在 {name} 的页面上开始灰度发布。",
+    ),
     "publish_some": ("some first, on trial", "先在部分程序中灰度"),
     "to_all": ("all programs", "全部程序"),
     "to_share": ("{n} % of the programs", "{n}% 的程序"),

@@ -115,6 +115,8 @@ def show(target: Target, rollout: Rollout) -> None:
         "next": wording.waiting(rollout),
         "ignored": ", ".join(rollout.plan.ignore),
         "kept out": wording.kept_out(rollout),
+        "your route": wording.hold(rollout),
+        "readers": wording.readers(rollout),
     }
     print_facts({name: each for name, each in facts.items() if each})
     new, old = rollout.tally.summaries()

@@ -142,6 +142,12 @@ async def _report(
     help="Keep each user on one version. KEY identifies the user, as in header:x-user.",
 )
 @click.option(
+    "--cookie/--no-cookie",
+    default=None,
+    help="Whether gateways keep each browser on one version, with a cookie that they set on page "
+    "loads.  [default: --cookie]",
+)
+@click.option(
     "--by",
     type=click.Choice(["shares", "weights"]),
     help="`shares` splits the calls with a route rule. `weights` also sets the instances' weights, "
@@ -193,8 +199,9 @@ async def start(
 ) -> int:
     """Start a rollout of a new version, or of a configuration change.
 
-    Start the new instances after this command has returned. If they start earlier, they receive
-    their full share of the calls at once. It is safe to run the same command again.
+    Start the new instances after this command has returned. To deploy first, keep a route rule
+    that sends the calls to the old version: the rollout takes over from it. It is safe to run the
+    same command again.
     """
     from ssgovern.capabilities.rollouts import wording
     from ssgovern.capabilities.rollouts.commands.following import finish_last, note, until_started
@@ -221,6 +228,8 @@ async def start(
             note(f"{wording.title(found)} has already promoted this version")
         for warning in wording.warnings(found):
             note(f"warning: {warning}")
+        for line in filter(None, (wording.hold(found), wording.readers(found))):
+            note(line)
         if not (wait or script):
             found = await until_started(client, found)
         return await _report(client, target, found, wait=wait, script=script)

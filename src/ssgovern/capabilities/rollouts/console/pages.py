@@ -11,6 +11,7 @@ from starlette.responses import Response
 from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, key_of, number_of
 from ssgovern.api.http.console.rendering import View, wrapped
 from ssgovern.api.http.console.site import (
+    ItemRollout,
     OverviewPart,
     Page,
     ServicePanel,
@@ -22,9 +23,10 @@ from ssgovern.api.http.console.site import (
 from ssgovern.api.http.console.views import UNSTEERED, ServiceFlag, Steered
 from ssgovern.api.http.request import note_changed
 from ssgovern.capabilities.rollouts import bodies, verdicts, wording
+from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
-from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration
@@ -39,13 +41,15 @@ _LISTED_MS = 7 * 86_400_000
 _RUNNING_MAX = 6
 _VERSIONS_MAX = 100
 _FOR_PERSON = ("approval", "instances", "cohort", "counts", "winner")
-_FIELDS = ("to", "config", "steps", "sticky", "fail_on", "ignore", "by", "step_s")
+_FIELDS = ("to", "config", "steps", "sticky", "fail_on", "ignore", "by", "step_s", "cookie")
 
 
 def add(site: Site) -> None:
     """Add the pages to a console."""
     site.service_panels["rollout"] = ServicePanel(partial(_panel, site))
     site.overview_parts["rollouts-running"] = partial(_running, site)
+    site.overview_parts["deployments-worse"] = partial(deployments.overview_part, site)
+    site.item_rollout = ItemRollout(AWAITING_ROLLOUT, partial(_start_of_item, site))
     site.service_flags.append(partial(_flags, site))
     site.steered = partial(_steered, site)
     site.page(
@@ -158,11 +162,23 @@ async def _history(site: Site, call: ConsoleCall) -> View:
     if site.access is not None:
         site.access.check(call.who, "read", *key)
     found = await call.queries.fetch(("rollouts", key), partial(operations.history, key))
+    drawn = Markup()
     if isinstance(found, SsGovernError):
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
     else:
         piece = call.renderer.piece("rollout_history", found.rollouts, wording, _language(call))
-    return View({"rollouts": wrapped("rollouts", piece)})
+        if found.rollouts:
+            drawn = await _charts(site, call, found.rollouts[0])
+    pieces = {"rollouts": piece, "rollout-charts": drawn}
+    return View({id_: wrapped(id_, each) for id_, each in pieces.items()})
+
+
+async def _charts(site: Site, call: ConsoleCall, rollout: Rollout) -> Markup:
+    ask = partial(charts.charts_of, site, rollout, _language(call))
+    drawn = await call.queries.briefly(("rollout charts", rollout.key, _language(call)), ask)
+    if isinstance(drawn, SsGovernError):
+        return call.renderer.piece("rollout_fault", call.renderer.fault(drawn))
+    return call.renderer.piece("rollout_charts", drawn)
 
 
 def _of_history(call: ConsoleCall) -> dict[str, object]:
@@ -203,6 +219,14 @@ async def _start(site: Site, call: ConsoleCall) -> Response:
         # The field's label stands above the message.
         raise InvalidArgumentError(error.message.partition(": ")[2], **error.fields) from None
     return _told(call, await operations_for(site, call.scope).start(key_of(call), asked))
+
+
+async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: str) -> Response:
+    asked = bodies.parsed(bodies.RolloutAsk, {"config": item})
+    registry = await site.backend.cluster_client.registry(key.namespace)
+    if sum(each.available for each in await registry.get(key.service, group=key.group)) == 1:
+        asked.steps = [ALL]
+    return _told(call, await operations_for(site, call.scope).start(key, asked))
 
 
 async def _steer(site: Site, call: ConsoleCall) -> Response:

@@ -106,6 +106,16 @@ TEXTS = {
         "Also changes the weights in steps, for callers that obey no rules.",
         "同时逐步调整实例权重，适用于不遵循规则的调用方。",
     ),
+    "rollouts_no_cookie": ("No cookie for browsers", "不为浏览器设置 Cookie"),
+    "rollouts_no_cookie_help": (
+        "A page and its scripts may then come from different versions.",
+        "这样页面和它的脚本可能来自不同的版本。",
+    ),
+    "rollouts_deployments": ("Deployments", "部署"),
+    "rollouts_why_worse": (
+        "{service} has been worse since version {new} started",
+        "{service} 在版本 {new} 启动后变差了",
+    ),
     "rollouts_of_config": ("Configuration", "配置"),
     "rollouts_config": ("Configuration item", "配置项"),
     "rollouts_config_help": (

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_network
 from os.path import commonprefix
 
+from ssgovern.capabilities.rules.language.items import ROLLOUT_ORDER
 from ssgovern.capabilities.rules.language.matching import (
     RANGE,
     WILDCARD,
@@ -51,6 +52,9 @@ def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule
     """
     earlier: dict[tuple[type, str, tuple[str, ...]], list[tuple[str, Rule]]] = {}
     for rule in in_order(documents):
+        # The team's route must stay publishable while a rollout has taken over from it.
+        if rule.document.endswith(".route.rollout") and rule.order < ROLLOUT_ORDER:
+            continue
         if rule.on and isinstance(rule, RouteRule | CallRule | BreakerRule | EntryRule):
             level = rule.level if isinstance(rule, BreakerRule) else ""
             hosts = rule.hosts if isinstance(rule, EntryRule) else ()

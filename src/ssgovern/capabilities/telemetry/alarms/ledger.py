@@ -132,7 +132,7 @@ class Notice(AlarmRecord):
 
     id: str
     kind: str
-    """`publishes`, `approvals` or `rollouts`: the word by which receivers subscribe."""
+    """The word by which receivers subscribe, such as `rollouts`."""
     namespace: str
     service: str = ""
     time_ms: int

@@ -16,7 +16,7 @@ from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, Rece
 from ssgovern.model.hosts import is_loopback
 from ssgovern.text import decode_text, looks_like
 
-NOTICE_KINDS = ("publishes", "approvals", "rollouts", "cluster")
+NOTICE_KINDS = ("publishes", "approvals", "rollouts", "deployments", "cluster")
 _ALWAYS = ("type", "url", "ca_file", "language")
 _TYPE_NAMES = {"mail": "email", "lark": "feishu"}
 _MAIL_SCHEMES = ("smtp", "smtp+starttls", "smtps")

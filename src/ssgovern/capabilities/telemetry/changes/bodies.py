@@ -45,6 +45,11 @@ class SystemChange(TelemetryBody):
     item: str = Field(default="", description="the configuration item that changed, if any")
     text: str
     text_zh: str = Field(description="`text` in Chinese")
+    verdict: str = Field(
+        default="", description="of a deployment: judging, no-worse, worse, not-judged or rollout"
+    )
+    verdict_text: str = Field(default="", description="with its reason or its figures")
+    verdict_text_zh: str = ""
     author: str = ""
     comment: str = ""
     is_superseded: bool = Field(default=False, description="whether the item has changed again")
@@ -81,12 +86,16 @@ class ChangeScope(TelemetryBody):
 
 
 class ChangeSource(NamedTuple):
-    """A capability's part in the list (`Capability.changes`). Both functions run on a node."""
+    """A capability's part in the list (`Capability.changes`). Its functions run on a node."""
 
     changes: Callable[[ClusterClient, ChangeScope], Awaitable[Iterable[SystemChange]]]
     """Returns the capability's changes. The list applies the scope and the caller's rights."""
     hides: Callable[[ServiceKey, ConfigVersion], bool] = lambda _item, _version: False
     """Whether a version of an item is left out, for example because `changes` describes it."""
+    judged: Callable[[ClusterClient, list[SystemChange]], Awaitable[list[SystemChange]]] | None = (
+        None
+    )
+    """Returns the listed changes with the verdicts that the capability has on them."""
 
 
 def command_line(key: ServiceKey, verb: str, *arguments: str, options: Iterable[str] = ()) -> str:

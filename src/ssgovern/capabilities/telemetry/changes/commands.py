@@ -55,7 +55,17 @@ async def changes(target: Target, /, **fields: object) -> None:
             f"{datetime.fromtimestamp(each['time_ms'] / 1000).astimezone():%Y-%m-%d %H:%M:%S}",
             each["kind"],
             each["service"] or ", ".join(each["readers"]),
-            ", ".join(filter(None, (each["text"], authors[each["author"]], each["comment"]))),
+            ", ".join(
+                filter(
+                    None,
+                    (
+                        each["text"],
+                        each.get("verdict_text"),
+                        authors[each["author"]],
+                        each["comment"],
+                    ),
+                )
+            ),
             each["undo_command"],
         ]
         for each in answer["changes"]

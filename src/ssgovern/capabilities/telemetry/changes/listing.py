@@ -120,8 +120,12 @@ async def list_changes(
     asked = [each for part in parts for each in part.changes if _is_asked(each, scope)]
     asked = instances.without_undoing_rollouts(instances.without_repeats(asked))
     found = sorted(filter(rights.allow, asked), key=lambda each: -each.time_ms)
+    shown = [_with_visible_readers(each, rights) for each in found[: query.limit]]
+    for _, source in with_component(lambda each: each.changes):
+        parts.append(await _or_missing(partial(_judged, source, cluster_client, shown)))
+        shown = parts[-1].changes or shown
     return SystemChanges(
-        changes=[_with_visible_readers(each, rights) for each in found[: query.limit]],
+        changes=shown,
         more=len(found) > query.limit or any(part.more for part in parts),
         missing=list(dict.fromkeys(why for part in parts for why in part.missing)),
     )
@@ -164,6 +168,14 @@ async def _from_capability(
     source: ChangeSource, cluster_client: ClusterClient, scope: ChangeScope
 ) -> SystemChanges:
     return SystemChanges(changes=list(await source.changes(cluster_client, scope)))
+
+
+async def _judged(
+    source: ChangeSource, cluster_client: ClusterClient, changes: list[SystemChange]
+) -> SystemChanges:
+    return SystemChanges(
+        changes=await source.judged(cluster_client, changes) if source.judged else []
+    )
 
 
 async def _from_items(cluster_client: ClusterClient, scope: ChangeScope) -> SystemChanges:

@@ -42,6 +42,8 @@ class ChartMark(NamedTuple):
     time_ms: int
     kind: str
     text: str
+    label: str = ""
+    """Stands on the chart in place of the mark's number."""
 
 
 class MarkLabel(NamedTuple):
@@ -147,14 +149,16 @@ def _labels(marks: Sequence[tuple[float, ChartMark]]) -> list[MarkLabel]:
     Close marks share a label, because a label that made room would stand over another's line.
     """
     groups: list[list[int]] = []
-    for index, (x, _) in enumerate(marks):
-        if not groups or x - marks[groups[-1][0]][0] >= _MARK_WIDTH:
+    for index, (x, mark) in enumerate(marks):
+        is_wide = groups and (len(groups[-1]) > 1 or mark.label)
+        if not groups or x - marks[groups[-1][0]][0] >= (2 if is_wide else 1) * _MARK_WIDTH:
             groups.append([])
         groups[-1].append(index)
     return [
         MarkLabel(
             marks[each[0]][0],
-            "–".join(str(index + 1) for index in sorted({each[0], each[-1]})),
+            marks[each[-1]][1].label
+            or "–".join(str(index + 1) for index in sorted({each[0], each[-1]})),
             "\n".join(marks[index][1].text for index in each),
         )
         for each in groups

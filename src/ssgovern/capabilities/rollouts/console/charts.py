@@ -1,0 +1,63 @@
+"""The charts of a rollout's page: errors and latency by version, with the baseline and steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import groupby
+
+from ssgovern.api.http.console.site import Site
+from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList
+from ssgovern.capabilities.telemetry.changes.instances import query_range
+from ssgovern.capabilities.telemetry.console import formats
+from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
+from ssgovern.capabilities.telemetry.console.charts import ChartMark, LineChart, Points, TimeAxis
+from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
+from ssgovern.capabilities.telemetry.service import TelemetryService
+
+_MARGIN_MS = 12 * limits.ROLLOUT_INTERVAL_MS
+
+
+async def charts_of(site: Site, rollout: Rollout, language: int) -> list[LineChart]:
+    """Return the two charts, or none if no call was counted. Raises SsGovernError."""
+    now_ms = site.backend.runtime.wall_ms()
+    until_ms = min(now_ms, rollout.since_ms + _MARGIN_MS) if rollout.is_over else now_ms
+    window = TimeWindow(rollout.started_ms - _MARGIN_MS, until_ms)
+    fields = {"service": rollout.service, "by": "version" if rollout.plan.to else ""}
+    query = CallSeriesQuery.model_validate(query_range(rollout.namespace, *window) | fields)
+    telemetry: TelemetryService = site.backend.services["telemetry"]
+    calls = await telemetry.ask(site.backend.cluster_client, query, None)
+    return _drawn(rollout, window, calls, language) if calls.series else []
+
+
+def _drawn(
+    rollout: Rollout, window: TimeWindow, calls: CallSeriesList, language: int
+) -> list[LineChart]:
+    before = rollout.baseline.before if rollout.baseline else None
+
+    def lines(value: Callable[[CallPoint], float], usual: float) -> dict[str, Points]:
+        named: dict[str, Points] = {
+            each.name or rollout.service: [(e.time_ms, value(e)) for e in each.points if e.calls]
+            for each in sorted(calls.series, key=lambda each: each.name == rollout.plan.to)
+            if rollout.plan.config or each.name in (rollout.plan.to, *rollout.old_versions[-4:])
+        }
+        if before and before.calls:
+            times = sorted({point.time_ms for each in calls.series for point in each.points})
+            named[("baseline", "基线")[language]] = [(each, usual) for each in times]
+        return named
+
+    moves = [next(alike) for _, alike in groupby(rollout.events, lambda each: each.percent)][1:]
+    marks = [
+        ChartMark(e.time_ms, "rollout", wording.change(rollout, e, language), f"{e.percent:g}%")
+        for e in moves
+    ]
+    axis = TimeAxis(window, calls.step_ms, marks)
+    errors = lines(
+        lambda e: e.errors / e.calls, before.failed / (before.calls or 1) if before else 0
+    )
+    latency = lines(lambda e: e.p95_ms, before.p95_ms if before else 0)
+    return [
+        axis.chart("errors", formats.SHARES, errors),
+        axis.chart("latency", formats.DURATIONS, latency),
+    ]

@@ -1,0 +1,84 @@
+"""Compares a deployed version with the time before it. Pure.
+
+It runs the machine of a rollout that has no old instance, in the time of the counts. So the verdict
+does not depend on when they are read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ssgovern.capabilities.rollouts import baseline, limits, machine, wording
+from ssgovern.capabilities.rollouts.deployments import model
+from ssgovern.capabilities.rollouts.intervals import Interval
+from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.transitions import Seen, aligned
+from ssgovern.model import ServiceKey
+
+_SECOND_LOOK_MS = 120_000
+"""The time from a strike to the second look. Cold starts and short outages end within it."""
+
+
+class DeploymentComparison:
+    """Takes a service's intervals in order, from `through_ms` on, until there is a verdict."""
+
+    def __init__(self, key: ServiceKey, deployment: model.Deployment) -> None:
+        self.deployment = deployment
+        self.through_ms = aligned(deployment.started_ms) - limits.ROLLOUT_BASELINE_MS
+        self.rollout = Rollout(
+            **key._asdict(),
+            number=0,
+            plan=RolloutPlan(to=deployment.version, steps=[ALL]),
+            started_ms=deployment.started_ms,
+            since_ms=deployment.started_ms,
+            old_versions=deployment.old_versions,
+            old_instances=deployment.old_instances,
+            state="preparing",
+            is_alone=True,
+        )
+        self._before: list[Interval] = []
+
+    def add(self, intervals: Sequence[Interval], instances: int) -> None:
+        """Add complete intervals. `instances` counts those of the new version."""
+        for each in intervals:
+            self.through_ms = each.start_ms + limits.ROLLOUT_INTERVAL_MS
+            if self.through_ms <= self.deployment.started_ms:
+                self._add_before(each)
+            elif self.deployment.verdict == model.JUDGING:
+                self._add_after(each, max(instances, 1))
+
+    def give_up(self, reason: str) -> None:
+        """End without a comparison."""
+        self.deployment.verdict, self.deployment.detail = model.NOT_JUDGED, model.REASONS[reason]
+
+    def _add_before(self, interval: Interval) -> None:
+        self._before.append(interval)
+        if self.through_ms == aligned(self.deployment.started_ms):
+            self._before = baseline.before_change(self._before, is_all=True) or []
+            if not self._before:
+                self.give_up("no-baseline")
+
+    def _add_after(self, interval: Interval, instances: int) -> None:
+        rollout, start_ms = self.rollout, interval.start_ms
+        is_due = start_ms >= rollout.since_ms + _SECOND_LOOK_MS
+        has_calls = interval.new.total or interval.new.count("waiting")
+        if rollout.state == "preparing" and (is_due if rollout.strikes else has_calls):
+            machine.advance(rollout, Seen(start_ms, instances, 0, before=self._before))
+        if rollout.state == "watching":
+            complete_ms = self.through_ms + limits.ROLLOUT_LAG_MS
+            machine.advance(rollout, Seen(complete_ms, instances, 0, counts=[interval]))
+        if rollout.is_decided or start_ms >= rollout.started_ms + limits.DEPLOYMENT_JUDGED_MS:
+            self._conclude()
+
+    def _conclude(self) -> None:
+        rollout, deployment = self.rollout, self.deployment
+        strike = next((each for each in reversed(rollout.events) if each.sign), None)
+        # Without calls after a strike, the team has taken the version back, or callers avoid it.
+        if strike and (rollout.state == "reverting" or not rollout.tally.new.calls):
+            deployment.verdict, event = model.WORSE, strike
+        elif rollout.verdict and not rollout.unjudged:
+            deployment.verdict, event = model.NO_WORSE, rollout.verdict
+        else:
+            self.give_up("few-calls")
+            return
+        deployment.detail = wording.grounds(rollout, event, 0), wording.grounds(rollout, event, 1)

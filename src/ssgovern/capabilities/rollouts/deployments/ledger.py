@@ -1,0 +1,46 @@
+"""Stores each service's last deployments in one item, beside its rollouts."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.deployments.model import JUDGING, WORSE, Deployment, Deployments
+from ssgovern.capabilities.rollouts.ledger import ACTIVE, RecordItems, item_of
+from ssgovern.model import ServiceKey
+
+DEPLOYMENTS = "ssg-deployments/"
+
+
+class DeploymentLedger(RecordItems):
+    """Reads and writes deployments with a node's rights. Methods raise `SsGovernError`s."""
+
+    async def read(self, item: str) -> Deployments | None:
+        """Return the deployments in an item."""
+        return (await self._read(Deployments, item))[1]
+
+    async def store(self, key: ServiceKey, deployment: Deployment) -> None:
+        """Add a deployment, or record its verdict."""
+        item = item_of(key, DEPLOYMENTS)
+        version, stored = await self._read(Deployments, item)
+        earlier = stored.deployments if stored else []
+        if deployment.verdict == JUDGING and any(_repeats(deployment, e) for e in earlier[-1:]):
+            return
+        by_start = {(each.started_ms, each.version): each for each in (*earlier, deployment)}
+        kept = [by_start[each] for each in sorted(by_start)][-limits.DEPLOYMENTS_KEPT_MAX :]
+        labels = {ACTIVE: "true"} if any(each.verdict == JUDGING for each in kept) else {}
+        if kept[-1].verdict == WORSE:
+            labels[WORSE] = "true"
+        await self._write(item, Deployments(key=key, deployments=kept), version, labels)
+
+    async def worse_since(self, since_ms: int) -> list[str]:
+        """Return the items whose newest deployment has been found worse since then."""
+        return [
+            each.name
+            for each in await (await self._items()).items(DEPLOYMENTS)
+            if each.version.published_at_ms >= since_ms and WORSE in each.version.labels
+        ]
+
+
+def _repeats(new: Deployment, last: Deployment) -> bool:
+    """Whether a version only returns, as one does that keeps crashing."""
+    is_recent = new.started_ms - last.started_ms < limits.DEPLOYMENT_JUDGED_MS
+    return new.version == last.version and is_recent

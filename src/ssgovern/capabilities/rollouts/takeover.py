@@ -1,0 +1,99 @@
+"""A rollout in the place of a team's own route to a version, and the hold that follows it. Pure.
+
+The team's document is never changed. The rollout's rules go just before the team's rule, and leave
+out the calls that the team's earlier rules match.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.model import Rollout, Takeover
+from ssgovern.capabilities.rules.language.items import ROLLOUT_ORDER
+from ssgovern.capabilities.rules.language.matching import compile_labels
+from ssgovern.capabilities.rules.language.model import ALWAYS, Labels, RouteRule, RuleSet
+from ssgovern.capabilities.rules.language.parsing import as_written
+from ssgovern.capabilities.rules.store import StoredDocument
+from ssgovern.model import Instance
+
+_LEFT_MIN = 2 / 3
+"""The hold yields when no more than this share of the winner's instances is left."""
+
+
+class TeamRoute(NamedTuple):
+    """A team's rule that sends all remaining calls to certain versions."""
+
+    rule: RouteRule
+    earlier: list[object]
+    """The matches of the team's rules that the rollout's would overtake, as they were written."""
+
+    @property
+    def digest(self) -> str:
+        """Changes when the team routes otherwise, and not when it applies its file again."""
+        sides = [(each.to, each.weight) for each in self.rule.split]
+        return hashlib.sha256(ascii((self.rule.to, sides)).encode()).hexdigest()[:16]
+
+    def selects(self, version: str) -> bool:
+        """Whether the rule gives calls to a version."""
+        labels = {"version": version} if version else {}
+        return any(compile_labels(each)(labels) for each in _selectors(self.rule))
+
+
+def team_route(stored: Iterable[StoredDocument], now_ms: int) -> TeamRoute | None:
+    """Find the rule to take over. One that does more than choose versions is left alone."""
+    own = {each.name.title: each for each in stored if not each.is_of_rollout}
+    rules = RuleSet.of(filter(None, (e.document for e in own.values())), now_ms / 1000).routes
+    rule = next((each for each in rules if each.match == ALWAYS and each.until_s is None), None)
+    if rule is None or abs(rule.order) > ROLLOUT_ORDER or rule.mirror or rule.fault:
+        return None
+    if any([name for name, _ in each] != ["version"] for each in _selectors(rule)):
+        return None
+    earlier = [
+        as_written(own[each.document].version.compiled)["rules"][each.position - 1].get("match")
+        for each in rules[: rules.index(rule)]
+        if each.order >= rule.order - 1
+    ]
+    return TeamRoute(rule, earlier) if all(earlier) else None
+
+
+def _selectors(rule: RouteRule) -> list[Labels]:
+    return [each.to for each in rule.split if each.weight] or [rule.to]
+
+
+def follow(rollout: Rollout, route: TeamRoute | None) -> None:
+    """Keep the rollout before the team's rule. A hold ends when the team changes that rule."""
+    if route is None:
+        rollout.takeover = None
+        return
+    if rollout.takeover is None or rollout.takeover.digest != route.digest:
+        is_steering = rollout.plan.to and not rollout.is_decided
+        rollout.takeover = Takeover(digest=route.digest) if is_steering else None
+    if taken := rollout.takeover:
+        taken.rule, taken.sticky = route.rule.id, route.rule.sticky
+        taken.order, taken.earlier = route.rule.order - 1, route.earlier
+
+
+def watch_hold(rollout: Rollout, serving: Sequence[Instance], now_ms: int) -> None:
+    """Let the hold yield while another version replaces the winner's instances."""
+    if (hold := rollout.hold) is None:
+        return
+    winners = sum(each.version in hold.holds for each in serving)
+    others = {each.version for each in serving if each.enabled} - {*hold.holds, *rollout.kept_out}
+    if not rollout.is_tidy:
+        others -= {*rollout.old_versions}
+    if winners >= hold.instances:
+        hold.instances, hold.fewer_since_ms = winners, 0
+    else:
+        hold.fewer_since_ms = hold.fewer_since_ms or now_ms
+    is_settled = not hold.instances or 0 < hold.fewer_since_ms <= now_ms - limits.ROLLOUT_HOLD_MS
+    if is_settled and others and not winners:
+        hold.begin(sorted(others))
+    elif others and winners <= _LEFT_MIN * hold.instances:
+        hold.yielded_ms = hold.yielded_ms or now_ms
+    else:
+        hold.yielded_ms, hold.is_told = 0, False
+        if is_settled and winners:
+            hold.instances, hold.fewer_since_ms = winners, 0
