@@ -22,10 +22,13 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import baseline, machine
+from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
+from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED, WORSE, Deployment
 from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.transitions import Seen
+from ssgovern.model import ServiceKey
 
 _START_S, _LONGEST_S = 1_000, 7_200
 _COUNTED_S, _APPLIED_S = 8, 1
@@ -308,6 +311,26 @@ def ours(traffic: Traffic) -> Ending:
     return Ending(rollout.state == "reverting", all_traffic_s, has_told, not rollout.is_decided)
 
 
+def deployed(traffic: Traffic) -> Ending:
+    """Replace an instance every 10 s, without a rollout. A verdict of "worse" is the rollback."""
+    deployment = Deployment(
+        version="v2",
+        started_ms=1000 * _START_S,
+        old_versions=["v1"],
+        old_instances=traffic.instances,
+    )
+    comparison = DeploymentComparison(ServiceKey("default", "default", "orders"), deployment)
+    while deployment.verdict == JUDGING:
+        if (start_s := comparison.through_ms // 1000) >= _START_S:
+            traffic.new_instances = min(traffic.new_instances + 1, traffic.instances)
+            traffic.steer(start_s, traffic.new_instances / traffic.instances)
+        comparison.add([traffic.interval(start_s)], traffic.new_instances)
+    decided_s = comparison.through_ms / 1000 + _COUNTED_S
+    if is_worse := deployment.verdict == WORSE:
+        traffic.steer(decided_s, 0)
+    return Ending(is_worse, decided_s - _START_S, is_stalled=deployment.verdict == NOT_JUDGED)
+
+
 def fixed(traffic: Traffic) -> Ending:
     """Drive the model of a fixed threshold."""
     misses, now_s = 0, _START_S + 10
@@ -327,14 +350,14 @@ def fixed(traffic: Traffic) -> Ending:
 
 
 def cell(
-    name: str, rate: float, runs: int, routes: int, *, has_fixed: bool
+    name: str, rate: float, runs: int, routes: int, *, has_fixed: bool, is_deployed: bool = False
 ) -> dict[str, dict[str, float]]:
     """Return the figures of the judges for one setting and rate."""
     found, setting = {}, (GOOD | BAD)[name]
     # The fixed threshold knows no routes, and drawing their calls takes long.
     judges = (ours, fixed) if has_fixed and not setting.routes else (ours,)
     setting = replace(setting, routes=setting.routes or routes)
-    for judge in judges:
+    for judge in (deployed,) if is_deployed else judges:
         traffics = [Traffic(setting, rate, f"{name} {rate} {n}") for n in range(runs)]
         endings = [judge(each) for each in traffics]
         withdrawals_s = sorted(each.first_withdrawal_s + _APPLIED_S for each in traffics)
@@ -366,6 +389,7 @@ def main() -> None:
     parser.add_argument("--only", default="", help="the rows whose names match this")
     parser.add_argument("--routes", type=int, default=0, help="for the rows that have none")
     parser.add_argument("--ours", action="store_true", help="leave out the fixed threshold")
+    parser.add_argument("--deployed", action="store_true", help="deploy without a rollout")
     parser.add_argument("--jobs", type=int, default=None)
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
@@ -375,7 +399,13 @@ def main() -> None:
     with ProcessPoolExecutor(arguments.jobs) as pool:
         cells = {
             (name, rate): pool.submit(
-                cell, name, rate, arguments.runs, arguments.routes, has_fixed=not arguments.ours
+                cell,
+                name,
+                rate,
+                arguments.runs,
+                arguments.routes,
+                has_fixed=not arguments.ours,
+                is_deployed=arguments.deployed,
             )
             for name in GOOD | BAD
             if re.search(arguments.only, name)

@@ -115,11 +115,15 @@ class Agents:
         self._resources = [_field(1, self._resource(each)) for each in self.programs]
         self._spans = [bytearray() for _ in self.programs]
 
+    def deploy(self, program: CompanyProgram, version: str) -> None:
+        """Let a program report another version from now on."""
+        self._resources[program.number] = _field(1, self._resource(program, version))
+
     @staticmethod
-    def _resource(program: CompanyProgram) -> bytes:
+    def _resource(program: CompanyProgram, version: str = "v2") -> bytes:
         service, pod = program.service, f"{program.service.name}-{program.number}"
         named = {"service.name": service.name, "ssg.namespace": service.namespace}
-        named |= {"service.version": "v2", "service.instance.id": pod, "host.name": pod}
+        named |= {"service.version": version, "service.instance.id": pod, "host.name": pod}
         named |= {"telemetry.sdk.language": "java", "telemetry.sdk.name": "opentelemetry"}
         named |= {"process.pid": "1", "process.runtime.name": "OpenJDK Runtime Environment"}
         return Resource(attributes=_pairs(named)).SerializeToString()

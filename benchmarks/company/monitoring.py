@@ -30,12 +30,15 @@ import uvloop
 
 from benchmarks.company.agents import METRICS_PERIOD_S, PERIOD_S, AgentLoad, Agents
 from benchmarks.company.history import write_history
-from benchmarks.company.plan import NAMESPACES, RECEIVER, Company, CompanyService
+from benchmarks.company.plan import NAMESPACES, RECEIVER, Company, CompanyProgram, CompanyService
 from benchmarks.company.servers import COMMAND, Installation, ServerProcess, our_nodes
 from benchmarks.contender import HOST, Place, StartError, free_port, on_cores
 from benchmarks.cpu import no_full_collections
 from ssgovern.api.http.console.query_cache import STILL_WAITING
+from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS
+from ssgovern.capabilities.rollouts.deployments.model import Deployments
 from ssgovern.capabilities.telemetry.limits import ALARMS_LAG_MS
+from ssgovern.model.names import SYSTEM_NAMESPACE
 
 _PARTS = ("tenth", "http", "grpc", "peer", "two")
 _FAULTS = ("errors", "heap", "latency", "busy")
@@ -127,16 +130,24 @@ class MonitoredCompany:
             folder.mkdir(parents=True)
             (folder / "all.yaml").write_text(_FOR_ALL)
         await self.nodes.apply_rules(self.company)
-        clients = {e: await stack.enter_async_context(self.nodes.connect(e)) for e in NAMESPACES}
-        for first in range(0, len(self.agents.programs), 100):
+        self._clients = {
+            e: await stack.enter_async_context(self.nodes.connect(e)) for e in NAMESPACES
+        }
+        await self.deploy(self.agents.programs, "v2")
+
+    async def deploy(self, programs: Sequence[CompanyProgram], version: str) -> None:
+        """Register programs with a version, which their agents then report."""
+        for first in range(0, len(programs), 100):
             await asyncio.gather(
                 *(
-                    clients[each.service.namespace].register(
-                        each.service.name, host=each.host, port=80, version="v2", ephemeral=False
+                    self._clients[each.service.namespace].register(
+                        each.service.name, host=each.host, port=80, version=version, ephemeral=False
                     )
-                    for each in self.agents.programs[first : first + 100]
+                    for each in programs[first : first + 100]
                 )
             )
+            for each in programs[first : first + 100]:
+                self.agents.deploy(each, version)
 
     async def add_collector(
         self, stack: AsyncExitStack, place: Place, ports: dict[str, int], *flags: str
@@ -254,6 +265,30 @@ async def _over_http(run: MonitoredCompany, asked: argparse.Namespace) -> int:
     return len(planted - (shown & sent))
 
 
+async def _wave(run: MonitoredCompany, asked: argparse.Namespace) -> int:
+    """Deploy 100 sound services at once, and plant ten faults in others; count the missed ones."""
+    async with run.sending([run.ports["http"]]) as load:
+        await _cost("Before the wave", load, METRICS_PERIOD_S, run.collector)
+        planted = run.plant_faults(random.Random(asked.seed))
+        sound = [each for each in run.company.services if each.number not in run.agents.faults][
+            :100
+        ]
+        await run.deploy([each for each in run.agents.programs if each.service in sound], "v3")
+        began_s, verdicts = time.monotonic(), Counter[str]()
+        await _cost("During the wave", load, _FAULTS_S_MAX, run.collector)
+        sent, late_s = planted & run.late_s.keys(), max(run.late_s.values(), default=0)
+        print(f"  {len(sent)} of 10 faults reached the webhook, at most {late_s:.1f} s late")
+        async with run.nodes.connect(SYSTEM_NAMESPACE) as system:
+            while not verdicts or verdicts["judging"]:
+                await asyncio.sleep(15)
+                items = system.configuration
+                stored = [await items.get(each.name) for each in await items.items(DEPLOYMENTS)]
+                records = (Deployments.model_validate_json(each.content or b"") for each in stored)
+                verdicts = Counter(each.deployments[-1].verdict for each in records)
+                print(f"  after {time.monotonic() - began_s:.0f} s: {dict(verdicts)}")
+    return len(planted - sent)
+
+
 async def _beside_peer(run: MonitoredCompany, program: Path, seconds: float) -> None:
     """VictoriaLogs accepts only logs, so both servers receive only those."""
     async with run.sending([run.ports["http"]], signals=["logs"]) as load:
@@ -285,6 +320,8 @@ async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int])
             await _beside_peer(run, asked.victorialogs, asked.seconds / 2)
         if "http" in asked.parts:
             missed = await _over_http(run, asked)
+        elif "wave" in asked.parts:
+            missed = await _wave(run, asked)
         if "grpc" in asked.parts:
             async with run.sending([run.ports["grpc"]], is_grpc=True) as load:
                 await _cost("gRPC", load, asked.seconds, run.collector)
@@ -306,9 +343,9 @@ def main() -> int:
     add(
         "--parts",
         nargs="+",
-        choices=(*_PARTS, "day"),
+        choices=(*_PARTS, "day", "wave"),
         default=_PARTS,
-        help="http includes pages and faults",
+        help="http includes pages and faults; wave deploys 100 services, in place of http",
     )
     add("--size", type=float, default=1.0, help="1 is 1,000 services and 5,000 agents")
     add("--hours", type=int, default=24, help="the length of the history")

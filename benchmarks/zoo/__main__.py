@@ -56,7 +56,11 @@ class Ending(NamedTuple):
 
     @property
     def is_expected(self) -> bool:
-        return self.state == ("reverting" if self.release.kind == "caught" else "retiring")
+        # Only a page that is loading when the last step begins may lose its script.
+        if self.release.name == "front-end" and self.harmed > 2:
+            return False
+        is_bad = self.release.kind == "caught"
+        return self.state in (("reverting", "worse") if is_bad else ("retiring", "no-worse"))
 
     def __str__(self) -> str:
         what = {"reverting": "rolled back", "retiring": "promoted"}.get(self.state, self.state)
@@ -73,6 +77,20 @@ class Users:
     def __init__(self, http: aiohttp.ClientSession, url: str, release: str) -> None:
         self._http, self._url, self._release = http, url, release
         self.calls = self.harmed = 0
+        self._cookies = [""] * 40
+
+    def of_reader(self) -> Users:
+        """Return the users of the other service that reads this one's item."""
+        return Users(self._http, f"{self._url}-reader", "")
+
+    async def _load_page(self) -> None:
+        browser = random.randrange(len(self._cookies))
+        headers = {"accept": "text/html", "cookie": self._cookies[browser]}
+        async with self._http.get(f"{self._url}/page", headers=headers) as page:
+            cookie = page.headers.get("set-cookie", headers["cookie"]).partition(";")[0]
+            self._cookies[browser], path = cookie, await page.text() if page.ok else "/none.js"
+        async with self._http.get(self._url + path, headers={"cookie": cookie}) as script:
+            self.harmed += await script.read() != b"right"
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -91,6 +109,9 @@ class Users:
 
     async def _call(self) -> None:
         draw, path = random.random(), f"/items/{random.randrange(1000)}"
+        if self._release == "front-end":
+            await self._load_page()
+            return
         if self._release == "long-polls" and draw < 0.13:
             await (self._get("/poll", 5) if draw < 0.03 else self._get(path, 0.05))
             return
@@ -155,6 +176,24 @@ async def _roll_out(
     )
 
 
+async def _publish_shared_item(place: Place, reader: str) -> None:
+    async with ssgovern.connect(place.address, cache_dir=None, timeout=60) as registry:
+        await registry.configuration.publish("shared.json", '{"breaks": ""}')
+        content, nobody = f'{{"breaks": "{reader}"}}', ssgovern.Audience(names=("nobody",))
+        await registry.configuration.publish("shared.json", content, audience=nobody)
+
+
+async def _verdict(place: Place, service: str) -> str:
+    """Wait for the verdict on a deployment without a rollout."""
+    while True:
+        await asyncio.sleep(20)
+        listed = await place.get(f"/api/v1/system-changes?service={service}&since=1h")
+        for each in listed.get("changes", ()):
+            if each["id"].endswith("#v2") and each["verdict"] not in ("", "judging"):
+                print(f"{service}: {each['verdict_text']}")
+                return str(each["verdict"])
+
+
 async def _holds(condition: bool) -> bool:
     return condition
 
@@ -174,16 +213,18 @@ async def _scan(place: Place, ports: Sequence[int]) -> None:
 async def _python(place: Place, service: str, release: Release, users: Users) -> Ending:
     ports = {"v1": free_port(), "v2": free_port()}
 
-    def start(version: str) -> subprocess.Popen[bytes]:
+    def start(version: str, name: str = service) -> subprocess.Popen[bytes]:
         program = sys.executable, "-m", "benchmarks.zoo.service"
-        name = f"{service}.{version}"
-        return place.start(name, *program, service, release.name, version, ports[version])
+        port = ports[version] if name == service else free_port()
+        return place.start(f"{name}.{version}", *program, name, release.name, version, port)
 
     async def replace_old() -> None:
         await until(lambda: place.runs(service, "v2"))
         await asyncio.sleep(5)
         await asyncio.to_thread(stop, old)
 
+    if release.name == "shared-item":
+        await _publish_shared_item(place, f"{service}-reader")
     async with place.starting:
         old = start("v1")
         await until(lambda: place.runs(service, "v1"))
@@ -191,14 +232,23 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
         calling = [tasks.create_task(users.run())]
         if release.name == "scanned":
             calling.append(tasks.create_task(_scan(place, [*ports.values()])))
-        await asyncio.sleep(20)
         new: _Start = partial(start, "v2")
+        plan: dict[str, Any] = {"to": "v2", **_QUICKLY}
+        if release.name == "shared-item":
+            new = itertools.repeat(start("v1", f"{service}-reader")).__next__
+            await until(lambda: place.runs(f"{service}-reader", "v1"))
+            users, plan = users.of_reader(), {"config": "shared.json", "steps": [100], **_QUICKLY}
+            calling.append(tasks.create_task(users.run()))
+        await asyncio.sleep(20)
         if release.name.startswith("in-place"):
             tasks.create_task(replace_old())
-        elif release.name == "deployed-bad":
+        elif release.name in ("deployed-bad", "unrolled-bad", "unrolled"):
             new = itertools.repeat(new()).__next__
             await replace_old()
-        ending = await _roll_out(place, service, release, users, new, to="v2", **_QUICKLY)
+        if release.name.startswith("unrolled"):
+            ending = Ending(release, await _verdict(place, service), [], 0, users.harmed)
+        else:
+            ending = await _roll_out(place, service, release, users, new, **plan)
         for each in calling:
             each.cancel()
     await asyncio.to_thread(stop, old)
@@ -254,7 +304,9 @@ def _build_spring() -> None:
 async def _front(front: str, only: str, folder: Path) -> list[Ending]:
     """Run the releases behind the SDK, behind the gateway, or as Spring behind the gateway."""
     releases = [e for e in SPRING_RELEASES.get(front, RELEASES) if re.search(only, e.name)]
+    releases = [each for each in releases if (front, each.name) != ("sdk", "front-end")]
     services = ["spring"] if front in _SAMPLERS else [each.name for each in releases]
+    services.append("shared-item-reader")
     unlimited = aiohttp.ClientTimeout()
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=0), timeout=unlimited

@@ -42,6 +42,10 @@ RELEASES = (
         "in-place-bad", "Replaces the old instance in the first step, and fails half its calls"
     ),
     Release("deployed-bad", "The same, but the rollout starts after the deployment"),
+    Release("unrolled-bad", "The same, without any rollout"),
+    Release("shared-item", "Is a configuration item that breaks another service that reads it"),
+    Release("unrolled", "Replaces the old instance, without any rollout", "good"),
+    Release("front-end", "Has a page whose script only this version serves", "good"),
     Release("in-place", "Replaces the old instance in the first step", "good"),
     Release("wrong-price", "Answers with a wrong price", "unseen"),
     Release("cold-start", "Is slow for its first 10 s of calls", "good"),

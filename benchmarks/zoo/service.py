@@ -32,6 +32,9 @@ class Instance:
         self._change = "" if version == "v1" else release
         self._database = sqlite3.connect(":memory:")
         self._calls, self._first_s = 0, 0.0
+        self._script, self._item = f"/{version}.js", None
+        if release == "shared-item":
+            self._item = ssgovern.blocking.connect(client_name=service).config("shared.json")
 
     async def __call__(self, scope: Any, _receive: Any, send: Any) -> None:
         if scope["type"] != "http":
@@ -45,6 +48,12 @@ class Instance:
     async def _answer(self, method: str, path: str) -> tuple[int, bytes]:
         if method == "POST":
             return (403, b"") if self._change else _RIGHT
+        if path == "/page":
+            return 200, self._script.encode()
+        if path.endswith(".js"):
+            return _RIGHT if path == self._script else (404, b"")
+        if self._item and self._item.value["breaks"] == self._service and random.random() < 0.5:
+            return 500, b""
         if path == "/export":
             await asyncio.sleep(0.1 if self._change == "slow-route" else 0.02)
             answers = {"rare-route": (500, b""), "lost-route": (404, b""), "slow-route": _LATE}
@@ -98,7 +107,9 @@ class Instance:
             "fails": (500, b""),
             "one-route": (500, b"") if item % 5 == 0 else None,
             "wears-out": (503, b"") if self._calls >= 60 else None,
-            **dict.fromkeys(("in-place-bad", "deployed-bad"), (500, b"") if item % 2 else None),
+            **dict.fromkeys(
+                ("in-place-bad", "deployed-bad", "unrolled-bad"), (500, b"") if item % 2 else None
+            ),
             "wrong-path": (404, b""),
             "wrong-key": (401, b"") if item % 2 else None,
             "logs-error": _HIDDEN,
