@@ -15,6 +15,7 @@ from benchmarks.ours import Registering
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
+from ssgovern.capability import make_part
 from ssgovern.cli.bench.load import hello
 from ssgovern.controller.access import EMPTY_ACCESS
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
@@ -84,7 +85,7 @@ class Path:
     """A node's cores and drivers around one connection."""
 
     def __init__(self) -> None:
-        states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+        states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
         node = NodeId(1)
         logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
         shards = HostedShards(node, Metadata(), states, logs, {}, exclusive=True)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import cast
 
 from benchmarks.micro import NoDiskWal, reference_us
+from ssgovern.capability import make_part
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
@@ -78,7 +79,7 @@ class Member:
         self._members = members
         self.inbox: list[tuple[NodeId, bytes]] = []
         self.metadata = Metadata()
-        states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+        states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
         logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
         shards = HostedShards(node, self.metadata, states, logs, {})
         self.log = LogDriver(

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from ssgovern.api.http.operation import Operation
     from ssgovern.api.native.capabilities import NativeOperation
     from ssgovern.api.native.connection import Handler
+    from ssgovern.capabilities.configuration.review.changes import ItemReview
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.rules.sdk.governor import GovernorObserver
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
@@ -132,6 +133,8 @@ class Capability(Generic[Service, Settings]):
     """
     item_format: Component[ItemFormat] = None
     """The format that checks and compiles the items selected by `item_mark`."""
+    item_review: Component[ItemReview] = field(default=None, kw_only=True)
+    """Finds the likely mistakes in changes to those items."""
     implied_rights: Component[Callable[[str, ServiceKey], Iterable[tuple[str, ServiceKey]]]] = None
     """A function that yields the extra rights that come with a granted right.
 
@@ -221,6 +224,24 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
     """
     found = built_in_by_package() if built_in else capabilities()
     return tuple(each.name for each in found.values() if each.part)
+
+
+def has_part(capability: str) -> bool:
+    """Whether a capability of this name is installed and stores state in shards."""
+    known = capabilities().get(capability)
+    return known is not None and bool(known.part)
+
+
+def make_part(capability: str) -> Part:
+    """Return an empty part. Raises ConfigError if there is no such capability."""
+    known = capabilities().get(capability)
+    if known is None or known.part is None:
+        raise ConfigError(
+            f"there are entries of {capability!r} here, which is not installed: install the package"
+            " that provides it, in the version that wrote them or a newer one"
+        )
+    factory = known.part()
+    return factory()
 
 
 def with_component(

@@ -17,6 +17,7 @@ from support.builders import (
 )
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.model import ServiceKey, ShardId
 from ssgovern.registry.entries import Service
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks, restore
@@ -155,7 +156,7 @@ def applied(state: ShardState, log: list[log_pb2.Record]) -> ShardState:
 @given(LOGS)
 def test_a_shard_does_what_the_model_does(log: list[log_pb2.Record]) -> None:
     """For any log, the shard's state equals the model's."""
-    state = ShardState(ShardId(0))
+    state = ShardState(ShardId(0), make_part)
     naive = Naive()
     for record in log:
         naive.apply(record)
@@ -216,7 +217,7 @@ OWNED_RECORDS = st.one_of(
 def test_a_shard_with_owners_is_what_its_log_says(log: list[log_pb2.Record], old: int) -> None:
     """The simulator's model and the registry agree after every entry, even if the first `old`
     entries use apply version 0."""
-    state = ShardState(ShardId(0))
+    state = ShardState(ShardId(0), make_part)
     ledger = ShardLedger()
     for number, record in enumerate(log, start=1):
         entry = log_pb2.Record.FromString(record.SerializeToString())
@@ -246,10 +247,10 @@ def test_a_snapshot_and_the_rest_of_the_log_make_the_same_state(
     log: list[log_pb2.Record], cut: int
 ) -> None:
     """A replica that starts from a snapshot is, byte for byte, one that applied everything."""
-    straight = applied(ShardState(ShardId(0)), log)
-    before = applied(ShardState(ShardId(0)), log[:cut])
+    straight = applied(ShardState(ShardId(0), make_part), log)
+    before = applied(ShardState(ShardId(0), make_part), log[:cut])
     chunks = list(encode_chunks(capture(before)))
-    restored = ShardState(ShardId(0))
+    restored = ShardState(ShardId(0), make_part)
     restore(restored, before.position, chunks)
     restored.validate()
     applied(restored, log[cut:])
@@ -263,7 +264,7 @@ def test_a_captured_shard_is_immutable(
     log: list[log_pb2.Record], later: list[log_pb2.Record]
 ) -> None:
     """A captured state encodes the same despite later writes."""
-    state = applied(ShardState(ShardId(0)), log)
+    state = applied(ShardState(ShardId(0), make_part), log)
     expected = list(encode_chunks(capture(state)))
     captured = capture(state)
     applied(state, later)

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 from support.builders import sole_primary
 
+from ssgovern.capability import make_part
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.node import Node
 from ssgovern.raft.core import Raft
@@ -173,7 +174,7 @@ def test_an_unrequested_registration_is_found(cluster: Cluster) -> None:
 
 def test_states_are_compared_at_their_own_revision(cluster: Cluster) -> None:
     """A lagging replica is accepted, but a diverged one is a violation."""
-    state = ShardState(SHARD)
+    state = ShardState(SHARD, make_part)
     cluster.epoch(0, 1)
     first = log_pb2.Record()
     first.epoch_started.node_id = 1
@@ -193,7 +194,7 @@ def test_a_registration_changes_nothing_unless_its_condition_holds(
     cluster: Cluster, condition: dict[str, int]
 ) -> None:
     """The checker evaluates conditional registrations as nodes do."""
-    state = ShardState(SHARD)
+    state = ShardState(SHARD, make_part)
     changed, conditional = registered(2.0), registered(3.0)
     conditional.registered.condition.CopyFrom(native_pb2.Condition(**condition))
     cluster.epoch(0, 1)
@@ -208,7 +209,7 @@ def test_a_state_at_an_unknown_position_is_found(cluster: Cluster) -> None:
     """A state at a position that the log never had is a violation."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
-    state = ShardState(SHARD)
+    state = ShardState(SHARD, make_part)
     state.position = LogPosition(7, 1)
     cluster.checker.check_state(state, "n2")
     assert cluster.violation() == "P5:"
@@ -315,7 +316,7 @@ def test_taps_report_real_cores_to_the_checker() -> None:
         async def main(runtime: SimRuntime) -> None:
             log = sole_primary(SHARD)
             assert log.epoch == 1
-            state = ShardState(SHARD)
+            state = ShardState(SHARD, make_part)
             record = log_pb2.Record()
             record.epoch_started.node_id = 1
             state.apply(1, 1, record)

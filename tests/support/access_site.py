@@ -6,9 +6,10 @@ import httpx
 
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
-from ssgovern.controller.access import ACTIONS, AccessState, Grant, Role, Token, User
+from ssgovern.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.service.access import Access, token_hash
 from ssgovern.service.audit import Audit
+from ssgovern.service.roles import ACTIONS
 from support.web import Site
 
 SECRET = bytes(range(32)).hex()

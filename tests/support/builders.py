@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from ssgovern.capability import make_part
 from ssgovern.model import (
     ORIGIN,
     LogPosition,
@@ -134,7 +135,7 @@ class Shard:
     """A shard's state and the position of its log."""
 
     def __init__(self, apply_version: int = 0) -> None:
-        self.state = ShardState(ShardId(7))
+        self.state = ShardState(ShardId(7), make_part)
         self.epoch = 1
         self.apply_version = apply_version
 

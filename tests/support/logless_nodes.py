@@ -15,7 +15,7 @@ from typing import Any
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
-from ssgovern.capability import with_entries
+from ssgovern.capability import make_part, with_entries
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
@@ -251,7 +251,7 @@ class Lites:
 
 
 def _copy(state: ShardState) -> ShardState:
-    copy = ShardState(state.shard)
+    copy = ShardState(state.shard, make_part)
     restore(copy, state.position, encode_chunks(capture(state)))
     return copy
 

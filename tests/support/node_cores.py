@@ -7,7 +7,7 @@ that tracks the pushed state and fails on any invalid push.
 from __future__ import annotations
 
 from ssgovern.capabilities.configuration.service import ConfigService
-from ssgovern.capability import with_entries
+from ssgovern.capability import make_part, with_entries
 from ssgovern.errors import (
     DiskFullError,
     OverloadedError,
@@ -150,7 +150,7 @@ class Rig:
     ) -> None:
         self.now_ms = 0.0
         self.wall_ms = 1000
-        self.states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+        self.states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
         self._logs: dict[ShardId, ReplicatedPrimary] = {}
         self.sessions = SessionTable(
             SessionTiming(ttl_ms=ttl_ms),

@@ -11,17 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
 from typing import NamedTuple, TypeVar
 
 from ssgovern import limits
-from ssgovern.capability import capabilities
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.model import check_text
 
 ADMIN = "admin"
-ACTIONS = (*(action for each in capabilities().values() for action in each.actions), ADMIN)
-"""All actions that a role can grant, in display order. No action implies another."""
 ANY = "*"
 SIGNED_ON = "sso:"
 """The start of `password_hash` for a person who uses single sign-on; no password matches it."""
@@ -79,24 +75,8 @@ class Token:
         return self.revoked or bool(self.expires_at_ms and now_ms >= self.expires_at_ms)
 
 
-def _everywhere(name: str, *actions: str) -> Role:
-    return Role(name, (Grant(ANY, ANY, actions),))
-
-
-BUILT_IN: Mapping[str, Role] = MappingProxyType(
-    {
-        role.name: role
-        for role in (
-            *(
-                _everywhere(name, *actions)
-                for each in capabilities().values()
-                for name, actions in each.roles.items()
-            ),
-            _everywhere(ADMIN, *ACTIONS),
-        )
-    }
-)
-"""Predefined, immutable roles."""
+BuiltIn = Mapping[str, Role]
+"""The predefined roles of a node. The admin's has every right that exists."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,10 +128,6 @@ class AccessState:
             tuple(self.tokens[id_] for id_ in sorted(self.tokens)),
             tuple(self.roles[name] for name in sorted(self.roles)),
         )
-
-    def role(self, name: str) -> Role | None:
-        """Return a built-in or custom role."""
-        return BUILT_IN.get(name) or self.roles.get(name)
 
     def roles_of(self, token: Token) -> tuple[str, ...]:
         """Return a token's effective roles. A token never has more rights than its owner."""
@@ -250,6 +226,7 @@ class ChangeAccess:
 
     command: AccessCommand
     time_ms: int
+    built_in: BuiltIn
 
 
 class AccessDecision(NamedTuple):
@@ -259,13 +236,15 @@ class AccessDecision(NamedTuple):
     sentence: str
 
 
-def decide_access(state: AccessState, command: AccessCommand, now_ms: int) -> AccessDecision:
+def decide_access(
+    state: AccessState, command: AccessCommand, now_ms: int, built_in: BuiltIn
+) -> AccessDecision:
     """Validate an access command and return the change that it would make.
 
     `now_ms` is the wall time, used to find expired tokens. Raises InvalidArgumentError,
     NotFoundError or LimitExceededError if the command is rejected.
     """
-    decision = _decide(state, command, now_ms)
+    decision = _decide(state, command, now_ms, built_in)
     if decision.change is not None:
         if not state and not _has_admin(state.changed(decision.change)):
             raise InvalidArgumentError(
@@ -279,20 +258,22 @@ def decide_access(state: AccessState, command: AccessCommand, now_ms: int) -> Ac
     return decision
 
 
-def _decide(state: AccessState, command: AccessCommand, now_ms: int) -> AccessDecision:
+def _decide(
+    state: AccessState, command: AccessCommand, now_ms: int, built_in: BuiltIn
+) -> AccessDecision:
     match command:
         case SetUser():
-            return _set_user(state, command)
+            return _set_user(state, command, built_in)
         case RemoveUser():
             return _remove_user(state, command.name)
         case AddToken():
-            return _add_token(state, command.token, now_ms)
+            return _add_token(state, command.token, now_ms, built_in)
         case RevokeToken():
             return _revoke_token(state, command.id)
         case SetRole():
-            return _set_role(state, command.role)
+            return _set_role(state, command.role, built_in)
         case RemoveRole():
-            return _remove_role(state, command.name, now_ms)
+            return _remove_role(state, command.name, now_ms, built_in)
 
 
 def check_governed(state: AccessState) -> None:
@@ -325,7 +306,7 @@ def _has_admin(state: AccessState) -> bool:
     return any(users) or any(tokens)
 
 
-def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
+def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessDecision:
     _check_name("user", wanted.name)
     before = state.users.get(wanted.name)
     # Each password hash has a random salt, so an equal hash means that this command is a retry.
@@ -346,7 +327,7 @@ def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
         check_text("password_hash", wanted.password_hash, limits.ACCESS_PASSWORD_HASH_BYTES_MAX)
         user = replace(user, password_hash=wanted.password_hash)
     if wanted.roles is not None:
-        _check_roles(state, wanted.roles)
+        _check_roles(state, wanted.roles, built_in)
         user = replace(user, roles=wanted.roles)
     if wanted.disabled is not None:
         user = replace(user, disabled=wanted.disabled)
@@ -370,7 +351,7 @@ def _remove_user(state: AccessState, name: str) -> AccessDecision:
     )
 
 
-def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
+def _add_token(state: AccessState, token: Token, now_ms: int, built_in: BuiltIn) -> AccessDecision:
     _check_name("token id", token.id)
     if "_" in token.id:
         raise InvalidArgumentError("a token id must not contain '_'", field="id")
@@ -383,7 +364,7 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
         raise InvalidArgumentError(f"there is a token {token.id} already", field="id")
     if token.note:
         check_text("note", token.note, limits.ACCESS_NOTE_BYTES_MAX)
-    _check_roles(state, token.roles)
+    _check_roles(state, token.roles, built_in)
     if token.owner and token.owner not in state.users:
         raise NotFoundError(f"there is no user {token.owner}", user=token.owner)
     if not token.owner and not token.roles:
@@ -434,9 +415,9 @@ def _revoke_token(state: AccessState, id_: str) -> AccessDecision:
     )
 
 
-def _set_role(state: AccessState, role: Role) -> AccessDecision:
+def _set_role(state: AccessState, role: Role, built_in: BuiltIn) -> AccessDecision:
     _check_name("role", role.name)
-    _check_not_built_in(role.name)
+    _check_not_built_in(role.name, built_in)
     _check_room("roles", state.roles, role.name, limits.ACCESS_ROLES_MAX)
     if not 1 <= len(role.grants) <= limits.ACCESS_GRANTS_MAX:
         raise LimitExceededError(
@@ -444,13 +425,14 @@ def _set_role(state: AccessState, role: Role) -> AccessDecision:
             field="grants",
             limit=limits.ACCESS_GRANTS_MAX,
         )
+    actions = built_in[ADMIN].grants[0].actions
     for grant in role.grants:
         _check_pattern("namespace", grant.namespace)
         _check_pattern("service", grant.service)
-        unknown = [action for action in grant.actions if action not in ACTIONS]
-        if unknown or not grant.actions or len(grant.actions) > len(ACTIONS):
+        unknown = [action for action in grant.actions if action not in actions]
+        if unknown or not grant.actions or len(grant.actions) > len(actions):
             raise InvalidArgumentError(
-                f"actions {', '.join(unknown) or '(none)'}: allowed are {', '.join(ACTIONS)}",
+                f"actions {', '.join(unknown) or '(none)'}: allowed are {', '.join(actions)}",
                 field="actions",
             )
     if state.roles.get(role.name) == role:
@@ -466,8 +448,8 @@ def _set_role(state: AccessState, role: Role) -> AccessDecision:
     return AccessDecision(AccessChange(roles=(role,)), f"{verb} role {role.name}.")
 
 
-def _remove_role(state: AccessState, name: str, now_ms: int) -> AccessDecision:
-    _check_not_built_in(name)
+def _remove_role(state: AccessState, name: str, now_ms: int, built_in: BuiltIn) -> AccessDecision:
+    _check_not_built_in(name, built_in)
     if name not in state.roles:
         raise NotFoundError(f"there is no role {name}", role=name)
     users = [user.name for user in state.users.values() if name in user.roles]
@@ -507,14 +489,14 @@ def _check_pattern(field_name: str, pattern: str) -> None:
         )
 
 
-def _check_not_built_in(name: str) -> None:
-    if name in BUILT_IN:
+def _check_not_built_in(name: str, built_in: BuiltIn) -> None:
+    if name in built_in:
         raise InvalidArgumentError(
             f"role {name} is built in and cannot be changed", field="name", built_in=name
         )
 
 
-def _check_roles(state: AccessState, roles: Sequence[str]) -> None:
+def _check_roles(state: AccessState, roles: Sequence[str], built_in: BuiltIn) -> None:
     if len(roles) > limits.ACCESS_ROLES_EACH_MAX:
         raise LimitExceededError(
             f"at most {limits.ACCESS_ROLES_EACH_MAX} roles for one user or token",
@@ -522,8 +504,8 @@ def _check_roles(state: AccessState, roles: Sequence[str]) -> None:
             limit=limits.ACCESS_ROLES_EACH_MAX,
         )
     for name in roles:
-        if state.role(name) is None:
-            there = ", ".join([*BUILT_IN, *sorted(state.roles)][:20])
+        if name not in built_in and name not in state.roles:
+            there = ", ".join([*built_in, *sorted(state.roles)][:20])
             raise NotFoundError(f"there is no role {name}: there are {there}", role=name)
 
 

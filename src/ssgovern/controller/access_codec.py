@@ -12,6 +12,7 @@ from ssgovern.controller.access import (
     AccessCommand,
     AccessState,
     AddToken,
+    BuiltIn,
     ChangeAccess,
     Grant,
     RemoveRole,
@@ -61,9 +62,9 @@ def state_to_show(state: AccessState) -> access_pb2.AccessChanged:
     return shown
 
 
-def command_from_wire(request: native_pb2.AccessRequest) -> ChangeAccess:
+def command_from_wire(request: native_pb2.AccessRequest, built_in: BuiltIn) -> ChangeAccess:
     """Decode a command. Raises InvalidArgumentError, LimitExceededError."""
-    return ChangeAccess(_command(request), request.time_ms)
+    return ChangeAccess(_command(request), request.time_ms, built_in)
 
 
 def _command(request: native_pb2.AccessRequest) -> AccessCommand:

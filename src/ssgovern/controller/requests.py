@@ -142,7 +142,9 @@ def dispatch(
         case Candidates():
             return decide_candidates(state, request.nodes)
         case ChangeAccess():
-            change, sentence = decide_access(state.access, request.command, request.time_ms)
+            change, sentence = decide_access(
+                state.access, request.command, request.time_ms, request.built_in
+            )
             if change is None:
                 return Decision((), sentence)
             return Decision((Record(sentence, AccessChanged(change)),), sentence)

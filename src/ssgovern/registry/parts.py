@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple, Protocol
 
-from ssgovern.capability import capabilities
-from ssgovern.errors import ConfigError
 from ssgovern.model import LogPosition, Outcome, ServiceKey
 from ssgovern.registry.topics import Topic, Topics
 
@@ -87,21 +85,3 @@ class Part(Topics[Topic[Any]]):
         Returns how many things are now held until an operator releases them.
         """
         return 0
-
-
-def is_known(capability: str) -> bool:
-    """Whether a capability of this name is installed and stores state in shards."""
-    known = capabilities().get(capability)
-    return known is not None and bool(known.part)
-
-
-def make_part(capability: str) -> Part:
-    """Return an empty part. Raises ConfigError if there is no such capability."""
-    known = capabilities().get(capability)
-    if known is None or known.part is None:
-        raise ConfigError(
-            f"there are entries of {capability!r} here, which is not installed: install the package"
-            " that provides it, in the version that wrote them or a newer one"
-        )
-    factory = known.part()
-    return factory()

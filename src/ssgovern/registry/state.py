@@ -11,7 +11,7 @@ it has history or an operator decision; revisions increase by one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ssgovern import limits
@@ -37,7 +37,7 @@ from ssgovern.registry.entries import (
 )
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEvents
 from ssgovern.registry.health import carry_results, has_lost_owner, settle_health, split_definitions
-from ssgovern.registry.parts import Part, make_part
+from ssgovern.registry.parts import Part
 from ssgovern.registry.patch import patch_instance, update_limits
 from ssgovern.registry.refusals import refusal, refused_by_limit, unmet
 from ssgovern.registry.topics import CatchUp, Topic, TopicChange, Topics
@@ -59,6 +59,7 @@ class ShardState(Topics[Service]):
 
     __slots__ = (
         "_apply_version",
+        "_make_part",
         "checked",
         "emptied",
         "epoch_starts",
@@ -73,8 +74,10 @@ class ShardState(Topics[Service]):
         "shard",
     )
 
-    def __init__(self, shard: ShardId) -> None:
+    def __init__(self, shard: ShardId, make_part: Callable[[str], Part]) -> None:
+        """`make_part` returns the empty state of a capability, or raises."""
         super().__init__()
+        self._make_part = make_part
         self.shard = shard
         self.position = LogPosition(0, 0)
         """The position of the last applied entry."""
@@ -578,7 +581,7 @@ class ShardState(Topics[Service]):
         """Return a capability's state in this shard, creating it if needed."""
         part = self.parts.get(capability)
         if part is None:
-            part = self.parts[capability] = make_part(capability)
+            part = self.parts[capability] = self._make_part(capability)
             part.history_floor = self.history_floor
         return part
 

@@ -18,10 +18,8 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capability import capabilities, with_component
 from ssgovern.controller.access import (
-    ACTIONS,
     ADMIN,
     ANY,
-    BUILT_IN,
     EMPTY_ACCESS,
     AccessState,
     Grant,
@@ -36,6 +34,7 @@ from ssgovern.model import Demand, Reach, ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.service.node_tokens import BEGIN, NodeTokens, VerifiedNode
+from ssgovern.service.roles import ACTIONS, BUILT_IN, role_named
 from ssgovern.service.token_uses import TokenUseTracker
 from ssgovern.wire.pb import model_pb2, native_pb2
 
@@ -203,7 +202,7 @@ class Access:
         else:
             roles = self._roles_of_token(principal, name)
         granted: dict[str, list[ServiceKey]] = {}
-        for role in filter(None, map(self.state.role, roles)):
+        for role in filter(None, (role_named(self.state, each) for each in roles)):
             for grant in role.grants:
                 for action in grant.actions:
                     granted.setdefault(action, []).append(_services_of(grant))

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Protocol
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
@@ -692,7 +693,7 @@ class RegistryService:
         that their services are empty.
         """
         self.unclaim_shards((shard,))
-        self._replace(ShardState(shard))
+        self._replace(ShardState(shard, make_part))
 
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None:
         """Replace a shard's state after a snapshot was installed.

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from ssgovern import limits
+from ssgovern.capability import has_part
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SessionForeignError
 from ssgovern.model import (
     LogPosition,
@@ -33,7 +34,6 @@ from ssgovern.model import (
 from ssgovern.model.hosts import without_brackets
 from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
 from ssgovern.model.topics import is_service, split_group
-from ssgovern.registry.parts import is_known
 from ssgovern.registry.subscriptions import MaskedPattern, Target, within
 from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.codec import decode, encode, key_from_wire, key_to_wire
@@ -80,7 +80,7 @@ def topic(message: model_pb2.ServiceKey) -> ServiceKey:
 def group(name: str) -> str:
     """Validate a group and return its name without the capability prefix."""
     capability, plain = split_group(name)
-    if capability and not is_known(capability):
+    if capability and not has_part(capability):
         raise InvalidArgumentError(f"there is no {capability!r} in this version", field="group")
     check_name("group", plain)
     return plain

@@ -21,8 +21,8 @@ from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.xds.resources import keyed
+from ssgovern.capabilities.rules.enforcers.reports import reported_by
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.capabilities.rules.language.proxies import reported_by
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
 

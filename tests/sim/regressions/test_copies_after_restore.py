@@ -9,6 +9,7 @@ from support.clusters import until_status
 from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
+from ssgovern.capability import make_part
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.offline.backup import BestCopies, write_states
 from ssgovern.node.offline.backup_access import AccessFound
@@ -28,7 +29,9 @@ def ignore(*_: object) -> None:
 
 async def run_restored_node(runtime: SimRuntime) -> None:
     disk = runtime.open_disk("backups")
-    copies = BestCopies(b"c" * 16, [ShardState(ShardId(n)) for n in range(SHARDS)], 1, True, 1)
+    copies = BestCopies(
+        b"c" * 16, [ShardState(ShardId(n), make_part) for n in range(SHARDS)], 1, True, 1
+    )
     await write_states(BackupWriter(disk, "b", b"b" * 16), copies, AccessFound(None), 1, ignore)
     await restore_backup(Backup(disk, "b"), runtime.open_disk, "data", NodeId(1), runtime, ignore)
     await run_node(1, {}, runtime)

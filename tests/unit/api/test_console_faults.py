@@ -28,6 +28,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.service.access import check_password
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 STATE = AccessState(
@@ -53,7 +54,7 @@ STATE = AccessState(
 def test_access_page_errors_are_translated(command: AccessCommand, said: str) -> None:
     """A translated error keeps its names and numbers; English uses the original message."""
     with pytest.raises(SsGovernError) as refused:
-        decide_access(STATE, command, 0)
+        decide_access(STATE, command, 0, BUILT_IN)
     assert said in fault("zh", refused.value)
     assert fault("en", refused.value) == refused.value.message
 

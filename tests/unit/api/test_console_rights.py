@@ -21,8 +21,6 @@ from ssgovern.api.http.console.presets import PRESETS, role_of
 from ssgovern.api.http.console.rendering import renderers
 from ssgovern.api.http.console.texts import LANGUAGES, Language
 from ssgovern.controller.access import (
-    ACTIONS,
-    BUILT_IN,
     EMPTY_ACCESS,
     AccessState,
     Grant,
@@ -30,6 +28,7 @@ from ssgovern.controller.access import (
     User,
 )
 from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.service.roles import ACTIONS, BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 STATE = AccessState(

@@ -31,13 +31,13 @@ from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, languag
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.client.operating.observed import EventKind, FieldChange
 from ssgovern.client.registry import Registry
-from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import ShuttingDownError, UnavailableError
 from ssgovern.health.findings import Level, found
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
 from ssgovern.node.config.keys import HttpConfig
 from ssgovern.node.http import NodeBackend
 from ssgovern.service.access import Access, Principal
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 

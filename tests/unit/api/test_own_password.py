@@ -14,6 +14,7 @@ from ssgovern.api.http.port.app import HttpApp
 from ssgovern.controller.access import AccessChange, User, decide_access
 from ssgovern.controller.access_codec import command_from_wire
 from ssgovern.errors import ErrorCode
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 PATH = "/do/me/password"
@@ -38,7 +39,9 @@ class Desk(Guarded):
     ) -> native_pb2.AccessResponse:
         # Hashes are the passwords themselves here.
         request.user.password_hash = request.user.password
-        decision = decide_access(self.access.state, command_from_wire(request).command, 0)
+        decision = decide_access(
+            self.access.state, command_from_wire(request, BUILT_IN).command, 0, BUILT_IN
+        )
         assert decision.change is not None
         self.access.replace(self.access.state.changed(decision.change))
         return native_pb2.AccessResponse(sentence=decision.sentence)

@@ -17,6 +17,7 @@ from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capabilities.configuration.secrets import Keys
+from ssgovern.capability import make_part
 from ssgovern.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
 from ssgovern.errors import DiskFullError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, ShardId
@@ -190,7 +191,7 @@ class ShiftingPlacement(ShardPlacement):
 
 
 def _hosted() -> HostedShards:
-    states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+    states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
     logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
     return HostedShards(NODE, Metadata(), states, logs, {}, exclusive=True)
 

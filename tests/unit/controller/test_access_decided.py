@@ -23,6 +23,7 @@ from ssgovern.controller.access import (
     decide_access,
 )
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
+from ssgovern.service.roles import BUILT_IN
 
 NOW_MS = 1_000_000
 HASH = bytes(range(32))
@@ -35,7 +36,7 @@ def governed() -> AccessState:
 
 def after(state: AccessState, *commands: AccessCommand) -> AccessState:
     for command in commands:
-        change = decide_access(state, command, NOW_MS).change
+        change = decide_access(state, command, NOW_MS, BUILT_IN).change
         if change is not None:
             state = state.changed(change)
     return state
@@ -44,11 +45,17 @@ def after(state: AccessState, *commands: AccessCommand) -> AccessState:
 def test_the_first_principal_must_be_an_admin() -> None:
     """A first user or token without the admin role is rejected, to prevent a lockout."""
     with pytest.raises(InvalidArgumentError, match="access init"):
-        decide_access(EMPTY_ACCESS, SetUser("ann", create=True, roles=("reader",)), NOW_MS)
+        decide_access(
+            EMPTY_ACCESS, SetUser("ann", create=True, roles=("reader",)), NOW_MS, BUILT_IN
+        )
     with pytest.raises(InvalidArgumentError, match="access init"):
-        decide_access(EMPTY_ACCESS, AddToken(Token("t1", HASH, roles=("reader",))), NOW_MS)
+        decide_access(
+            EMPTY_ACCESS, AddToken(Token("t1", HASH, roles=("reader",))), NOW_MS, BUILT_IN
+        )
     with pytest.raises(InvalidArgumentError, match="access init"):
-        decide_access(EMPTY_ACCESS, SetRole(Role("r", (Grant("*", "*", ("read",)),))), NOW_MS)
+        decide_access(
+            EMPTY_ACCESS, SetRole(Role("r", (Grant("*", "*", ("read",)),))), NOW_MS, BUILT_IN
+        )
     assert after(EMPTY_ACCESS, AddToken(Token("t1", HASH, roles=("admin",)))).tokens
 
 
@@ -65,9 +72,9 @@ def test_the_last_admin_stays(command: AccessCommand) -> None:
     """The last admin cannot be removed, disabled or demoted until there is another."""
     state = governed()
     with pytest.raises(InvalidArgumentError):
-        decide_access(state, command, NOW_MS)
+        decide_access(state, command, NOW_MS, BUILT_IN)
     two = after(state, AddToken(Token("t1", HASH, roles=("admin",))))
-    assert decide_access(two, command, NOW_MS).change is not None
+    assert decide_access(two, command, NOW_MS, BUILT_IN).change is not None
 
 
 def test_a_password_that_was_changed_meanwhile_stays() -> None:
@@ -75,7 +82,7 @@ def test_a_password_that_was_changed_meanwhile_stays() -> None:
     state = after(governed(), SetUser("ann", password_hash="$reset$"))
     late = SetUser("ann", password_hash="$stolen$", if_password_hash=ANN.password_hash)
     with pytest.raises(InvalidArgumentError, match="meanwhile"):
-        decide_access(state, late, NOW_MS)
+        decide_access(state, late, NOW_MS, BUILT_IN)
     own = SetUser("ann", password_hash="$own$", if_password_hash="$reset$")
     assert after(state, own).users["ann"].password_hash == "$own$"
 
@@ -86,7 +93,7 @@ def test_an_expiring_token_is_no_last_admin() -> None:
         governed(), AddToken(Token("t1", HASH, roles=("admin",), expires_at_ms=NOW_MS * 2))
     )
     with pytest.raises(InvalidArgumentError):
-        decide_access(state, RemoveUser("ann"), NOW_MS)
+        decide_access(state, RemoveUser("ann"), NOW_MS, BUILT_IN)
 
 
 def test_removing_a_user_removes_its_tokens() -> None:
@@ -126,20 +133,20 @@ def test_a_token_has_no_role_that_its_owner_lost() -> None:
 def test_a_retried_create_is_idempotent(command: AccessCommand) -> None:
     """Retrying the creation of a user or token succeeds and changes nothing."""
     state = after(governed(), command)
-    assert decide_access(state, command, NOW_MS + 5_000).change is None
+    assert decide_access(state, command, NOW_MS + 5_000, BUILT_IN).change is None
 
 
 def test_revoking_twice_is_revoking_once() -> None:
     """Revoking a revoked token changes nothing."""
     state = after(governed(), AddToken(Token("t1", HASH, roles=("reader",))), RevokeToken("t1"))
     assert state.tokens["t1"].revoked
-    assert decide_access(state, RevokeToken("t1"), NOW_MS).change is None
+    assert decide_access(state, RevokeToken("t1"), NOW_MS, BUILT_IN).change is None
 
 
 def test_revoking_a_configured_token_names_the_setting() -> None:
     """Revoking a token from the configuration fails with an error that names the setting."""
     with pytest.raises(NotFoundError, match=r"access\.admin_token_hash"):
-        decide_access(governed(), RevokeToken("first"), NOW_MS)
+        decide_access(governed(), RevokeToken("first"), NOW_MS, BUILT_IN)
 
 
 def test_revoked_tokens_are_evicted_at_the_limit() -> None:
@@ -150,7 +157,7 @@ def test_revoked_tokens_are_evicted_at_the_limit() -> None:
     state = AccessState({"ann": ANN}, tokens)
     new = AddToken(Token("new", HASH, roles=("reader",)))
     with pytest.raises(LimitExceededError):
-        decide_access(state, new, NOW_MS)
+        decide_access(state, new, NOW_MS, BUILT_IN)
     state = after(state, RevokeToken("t7"), new)
     assert "new" in state.tokens
     assert "t7" not in state.tokens
@@ -192,7 +199,7 @@ def test_revoked_tokens_are_evicted_at_the_limit() -> None:
 def test_refusals(command: AccessCommand, error: type[Exception]) -> None:
     """Each invalid command raises the matching error."""
     with pytest.raises(error):
-        decide_access(governed(), command, NOW_MS)
+        decide_access(governed(), command, NOW_MS, BUILT_IN)
 
 
 def test_a_role_in_use_stays() -> None:
@@ -200,7 +207,7 @@ def test_a_role_in_use_stays() -> None:
     role = Role("shop", (Grant("prod", "default/shop-*", ("read",)),))
     state = after(governed(), SetRole(role), SetUser("bob", create=True, roles=("shop",)))
     with pytest.raises(InvalidArgumentError, match="bob"):
-        decide_access(state, RemoveRole("shop"), NOW_MS)
+        decide_access(state, RemoveRole("shop"), NOW_MS, BUILT_IN)
     state = after(state, RemoveUser("bob"), RemoveRole("shop"))
     assert not state.roles
 
@@ -213,7 +220,7 @@ def test_a_revoked_token_holds_no_role() -> None:
         AddToken(Token("t1", HASH, roles=("shop",))),
     )
     with pytest.raises(InvalidArgumentError, match="revoke"):
-        decide_access(state, RemoveRole("shop"), NOW_MS)
+        decide_access(state, RemoveRole("shop"), NOW_MS, BUILT_IN)
     assert not after(state, RevokeToken("t1"), RemoveRole("shop")).roles
 
 
@@ -242,8 +249,8 @@ def test_role_size_is_limited() -> None:
     stored = Role("large", grants)
     state = AccessState({"ann": ANN}, roles={"large": stored})
     with pytest.raises(LimitExceededError, match="make several roles"):
-        decide_access(state, SetRole(Role("more", grants)), NOW_MS)
-    assert decide_access(state, SetRole(stored), NOW_MS).change is None
+        decide_access(state, SetRole(Role("more", grants)), NOW_MS, BUILT_IN)
+    assert decide_access(state, SetRole(stored), NOW_MS, BUILT_IN).change is None
     state = after(
         state, SetRole(Role("more", grants[:16])), SetUser("ann", roles=("admin", "large"))
     )

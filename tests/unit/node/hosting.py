@@ -14,6 +14,7 @@ from typing import Any, TypeVar, cast
 from support.builders import epoch_started, registered
 from support.nodes import run_world
 
+from ssgovern.capability import make_part
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
@@ -149,7 +150,7 @@ class FakeRegistry:
         self.story.append(f"resume {shard}")
 
     def drop_shard(self, shard: ShardId) -> None:
-        self._states[shard] = ShardState(shard)
+        self._states[shard] = ShardState(shard, make_part)
         self.story.append(f"drop {shard}")
 
 
@@ -174,7 +175,7 @@ class Hosting:
 
     def __init__(self, logs: Sequence[ShardLog] | None, promises: dict[int, int]) -> None:
         self.metadata = Metadata(SHARDS)
-        self.states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+        self.states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
         self.logs = list(logs or [ShardLog(ShardId(n), ORIGIN) for n in range(SHARDS)])
         self.wal = FakeWal()
         self.links = FakeLinks()
@@ -339,7 +340,7 @@ def body_of(name: str) -> bytes:
 
 def state_with(revision: int, *, epoch: int = 1, shard: ShardId = SHARD) -> ShardState:
     """Return a state with `revision` entries: an epoch start, then registrations."""
-    state = ShardState(shard)
+    state = ShardState(shard, make_part)
     state.apply(epoch, 1, epoch_started(2))
     for number in range(2, revision + 1):
         state.apply(epoch, number, registered("s", f"i{number}"))

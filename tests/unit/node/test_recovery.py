@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.builders import registered
 
+from ssgovern.capability import make_part
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
 from ssgovern.node.shards.recovery import RecoveredShards, recover
@@ -78,7 +79,7 @@ def named(epoch: int, revision: int, name: str) -> LogEntry:
 
 
 def snapshot_of(*entries: LogEntry) -> ShardState:
-    state = ShardState(SHARD)
+    state = ShardState(SHARD, make_part)
     for each in entries:
         record = log_pb2.Record.FromString(each.body)
         state.apply(each.epoch, each.revision, record)

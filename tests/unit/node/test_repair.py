@@ -18,6 +18,7 @@ from stopped import (
 )
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.node.access import store as access_store
@@ -71,7 +72,7 @@ def node(*, clustered: bool) -> StoppedMachine:
 
 
 def state_of(shard: ShardId, revision: int) -> ShardState:
-    state = ShardState(shard)
+    state = ShardState(shard, make_part)
     for record in [start_of(shard), *entries(shard, ["x", "y"])][:revision]:
         state.apply(record.epoch, record.revision, log_pb2.Record.FromString(record.body))
     return state

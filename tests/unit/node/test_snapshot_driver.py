@@ -12,6 +12,7 @@ from hosting import SHARD as FIRST
 from stopped import DATA, OTHER, SHARD, StoppedMachine, entries, run, start_of
 from support.builders import epoch_started, registered
 
+from ssgovern.capability import make_part
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
@@ -45,13 +46,13 @@ def test_a_shard_that_came_from_elsewhere_and_left_leaves_nothing_behind() -> No
     machine = StoppedMachine()
     disk = machine.open_disk(DATA)
     log = cast("LogDriver", FakeLog())
-    states = [ShardState(SHARD)]
+    states = [ShardState(SHARD, make_part)]
     driver = SnapshotDriver(
         disk, IDENTITY, states, {}, log, wal_bytes=1, is_gone=lambda _shard: True
     )
 
     async def come_and_go() -> None:
-        came = ShardState(SHARD)
+        came = ShardState(SHARD, make_part)
         came.apply(1, 1, epoch_started(1))
         await driver.keep(SHARD, came.position, list(encode_chunks(capture(came))))
         await driver.settle(SHARD, came.position)
@@ -71,7 +72,7 @@ def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> N
 
     disk = SimDisk(DiskImage(), slowly)
     log = cast("LogDriver", FakeLog())
-    states = [ShardState(ShardId(shard)) for shard in range(8)]
+    states = [ShardState(ShardId(shard), make_part) for shard in range(8)]
     for state in states:
         state.apply(1, 1, epoch_started(1))
     driver = SnapshotDriver(disk, IDENTITY, states, {}, log, wal_bytes=1)
@@ -81,7 +82,7 @@ def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> N
             group.create_task(driver.snapshot_all())
             while not driver.taken:
                 await asyncio.sleep(0)
-            came = ShardState(ShardId(7))
+            came = ShardState(ShardId(7), make_part)
             for revision in (1, 2):
                 came.apply(1, revision, epoch_started(1))
             await driver.keep(came.shard, came.position, list(encode_chunks(capture(came))))
@@ -133,7 +134,7 @@ def test_a_shard_that_cannot_commit_does_not_keep_the_log_of_all_others() -> Non
     """A stuck shard's uncommitted entries survive a restart without pinning old segments."""
     machine = StoppedMachine()
     log_disk, disk = machine.open_disk("wal"), machine.open_disk("snapshots")
-    states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+    states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
     stuck, busy = states[SHARD], states[OTHER]
     waiting = entries(SHARD, ["a", "b"])
 
@@ -196,7 +197,7 @@ def test_a_shard_that_does_not_fit_does_not_keep_the_log_of_all_others() -> None
             released.append(snapshotted)
             return 0
 
-    states = [ShardState(ShardId(shard)) for shard in range(3)]
+    states = [ShardState(ShardId(shard), make_part) for shard in range(3)]
     for state in states:
         state.apply(1, 1, epoch_started(1))
     for number in range(100):
@@ -212,7 +213,7 @@ def test_removing_a_snapshot_is_retried_on_a_full_disk() -> None:
     """If a full disk prevents removing a dropped shard's snapshot, the next pass retries."""
     image = DiskImage()
     disk = SimDisk(image, StoppedMachine()._step)
-    state = ShardState(ShardId(0))
+    state = ShardState(ShardId(0), make_part)
     state.apply(1, 1, epoch_started(1))
     gone: list[int] = []
     log = cast("LogDriver", FakeLog())

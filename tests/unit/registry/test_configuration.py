@@ -7,6 +7,7 @@ import hashlib
 import pytest
 
 from ssgovern.capabilities.configuration.item import Item
+from ssgovern.capability import make_part
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import LogPosition, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import topic_of
@@ -24,7 +25,7 @@ class Log:
     """One shard to which entries of the configuration are applied."""
 
     def __init__(self) -> None:
-        self.state = ShardState(ShardId(0))
+        self.state = ShardState(ShardId(0), make_part)
         started = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=1))
         self.state.apply(1, 1, started)
 
@@ -196,7 +197,7 @@ def test_a_snapshot_restores_all_versions(
     log.publish("b" * 40_000)
     log.publish("c", audience=TEN)
     before = log.state
-    log.state = ShardState(ShardId(0))
+    log.state = ShardState(ShardId(0), make_part)
     restore(log.state, before.position, encode_chunks(capture(before)))
     log.state.validate()
     assert digest_chunks(log.state) == digest_chunks(before)
@@ -255,7 +256,7 @@ def test_packed_versions_read_as_published(kept: int) -> None:
         log.publish(content, kept=kept)
         published.append((version, content))
         if version == 15:
-            before, log.state = log.state, ShardState(ShardId(0))
+            before, log.state = log.state, ShardState(ShardId(0), make_part)
             restore(log.state, before.position, encode_chunks(capture(before)))
         assert log.contents == published[-kept:]
     if kept == 100:

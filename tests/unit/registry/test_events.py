@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.builders import deregistered, ended, registered, session_of, updated
 
+from ssgovern.capability import make_part
 from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.registry.entries import StoredInstance
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, InstanceEvent, RecentEvents
@@ -49,7 +50,7 @@ def test_large_instances_push_out_more_events() -> None:
 
 
 def _applied(*records: log_pb2.Record) -> list[InstanceEvent]:
-    state = ShardState(ShardId(0))
+    state = ShardState(ShardId(0), make_part)
     state.events = RecentEvents()
     for revision, record in enumerate(records, 1):
         state.apply(1, revision, record)

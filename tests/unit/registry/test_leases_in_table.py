@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.builders import Shard, ended, registered, session_of
 
+from ssgovern.capability import make_part
 from ssgovern.model import ShardId
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
@@ -191,7 +192,7 @@ def test_a_shard_knows_the_time_to_live_of_each_lease(shard: Shard) -> None:
 def test_a_snapshot_keeps_times_to_live(shard: Shard) -> None:
     """Lease TTLs survive a snapshot and restore."""
     shard.apply(registered("lease", "a", lease_ms=4_000))
-    copy = ShardState(ShardId(7))
+    copy = ShardState(ShardId(7), make_part)
     restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
     assert copy.lease_ms(session_of("lease")) == 4_000
 

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from support.builders import ORDERS, Shard, ended, registered, updated
 
+from ssgovern.capability import make_part
 from ssgovern.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import model_pb2
@@ -33,7 +34,7 @@ def successor(shard: Shard, after_ms: int) -> tuple[bool, float]:
     end = ended("old")
     end.time_ms = LEFT_MS
     shard.apply(end)
-    copy = ShardState(shard.state.shard)
+    copy = ShardState(shard.state.shard, make_part)
     restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
     shard.state = copy
     shard.apply(registered("new", "a", weight=10.0, time_ms=LEFT_MS + after_ms))

@@ -8,6 +8,7 @@ import pytest
 from support.builders import ORDERS, Shard, deregistered, ended, registered, session_of, updated
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.errors import ErrorCode
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.registry.state import ShardState
@@ -23,7 +24,7 @@ def shard() -> Iterator[Shard]:
     shard = Shard(APPLY_VERSION)
     yield shard
     shard.state.validate()
-    copy = ShardState(shard.state.shard)
+    copy = ShardState(shard.state.shard, make_part)
     restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
     copy.validate()
     assert digest_chunks(copy) == digest_chunks(shard.state)

@@ -15,6 +15,7 @@ from support.builders import (
 )
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.registry.decisions import OUT_OF_SERVICE
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks, restore
@@ -23,7 +24,7 @@ from ssgovern.wire.records import APPLY_VERSION
 
 
 def restored(shard: Shard) -> ShardState:
-    state = ShardState(ShardId(7))
+    state = ShardState(ShardId(7), make_part)
     restore(state, shard.state.position, list(encode_chunks(capture(shard.state))))
     state.validate()
     return state

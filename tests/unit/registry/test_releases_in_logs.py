@@ -11,6 +11,7 @@ from support.marks import sampled
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
+from ssgovern.capability import make_part
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -33,7 +34,7 @@ class Log:
     """One shard."""
 
     def __init__(self) -> None:
-        self.state = ShardState(ShardId(0))
+        self.state = ShardState(ShardId(0), make_part)
         self.state.apply(1, 1, log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=1)))
 
     def apply(self, **change: object) -> Outcome:
@@ -201,7 +202,7 @@ def test_a_snapshot_includes_releases_in_progress() -> None:
     attempt = log.begin()
     parts = [member(log.prepare(attempt, key, "2")) for key in (A, B)]
     for _ in range(2):
-        before, log.state = log.state, ShardState(ShardId(0))
+        before, log.state = log.state, ShardState(ShardId(0), make_part)
         restore(log.state, before.position, encode_chunks(capture(before)))
         log.state.validate()
         assert digest_chunks(log.state) == digest_chunks(before)

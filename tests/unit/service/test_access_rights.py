@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
-from ssgovern.controller.access import ACTIONS, EMPTY_ACCESS, AccessState, Grant, Role, Token, User
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, Token, User
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.service import access as module
 from ssgovern.service.access import Access, Principal, new_token, token_hash
 from ssgovern.service.node_tokens import NodeTokens
+from ssgovern.service.roles import ACTIONS
 
 SECRET = bytes(range(32)).hex()
 HASH = token_hash(SECRET)

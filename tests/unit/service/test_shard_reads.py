@@ -7,6 +7,7 @@ from support.builders import registered
 from support.node_cores import Places
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import LogPosition, ShardId
 from ssgovern.registry.snapshot import restore
@@ -23,7 +24,7 @@ class Registry:
 
     def __init__(self) -> None:
         self.placement = Places()
-        self.state = ShardState(SHARD)
+        self.state = ShardState(SHARD, make_part)
 
     def state_at(self, shard: ShardId) -> ShardState:
         return self.state
@@ -58,7 +59,7 @@ def test_concurrent_writes_are_not_included(registry: Registry) -> None:
         if answer.done:
             break
     assert len(chunks) > 2
-    state = ShardState(SHARD)
+    state = ShardState(SHARD, make_part)
     restore(state, LogPosition(1, COUNT), chunks)
     names = [name for service in state.services.values() for name in service.instances]
     assert names == [f"i-{number}" for number in range(COUNT)]

@@ -8,6 +8,7 @@ import pytest
 from support.builders import BILLING, ORDERS, instance
 from support.node_cores import Answer, Follower, Rig
 
+from ssgovern.capability import make_part
 from ssgovern.errors import ShardMovedError
 from ssgovern.model import SHARDS, LogPosition, Pattern, ServiceKey, ShardId, shard_of
 from ssgovern.registry.entries import Service
@@ -53,7 +54,7 @@ def followed(rig: Rig, target: Target = ORDERS) -> Follower:
 
 def copied(state: ShardState) -> ShardState:
     """Return a copy of the state, made by a snapshot and restore."""
-    copy = ShardState(state.shard)
+    copy = ShardState(state.shard, make_part)
     restore(copy, state.position, encode_chunks(capture(state)))
     return copy
 
@@ -173,7 +174,7 @@ def test_a_service_that_vanished_meanwhile(rig: Rig, owner: ServerSession) -> No
     register(rig, owner, "a")
     follower = followed(rig, ALL)
     leave(rig)
-    state = ShardState(SHARD)
+    state = ShardState(SHARD, make_part)
     state.position = LogPosition(9, 100)
     state.epoch_starts = [LogPosition(9, 50)]
     come_back(rig, state)
@@ -189,7 +190,7 @@ def test_nothing_is_pushed_before_the_shard_resumes(rig: Rig, owner: ServerSessi
     never_told.subscribe(ORDERS)
     leave(rig)
     never_told.catch_up()
-    rig.registry.adopt_shard(SHARD, ShardState(SHARD))
+    rig.registry.adopt_shard(SHARD, ShardState(SHARD, make_part))
     told(follower)
     begin_epoch(rig, SHARD)
     rig.places.set(SHARD, "primary")

@@ -69,6 +69,9 @@ HEADERS = {
 }
 """Headers of requests, by their names."""
 
+UNSTATED = "unstated"
+"""No role can grant this."""
+
 Handle = Callable[[ApiContext, ApiRequest], Awaitable[Answer | Stream]]
 
 
@@ -84,7 +87,8 @@ class Operation:
     query: type[parameters.Query] = parameters.Query
     errors: tuple[ErrorCode, ...] = ()
     method: Literal["GET", "PUT", "POST", "PATCH", "DELETE"] = "GET"
-    action: str = "read"
+    action: str = UNSTATED
+    """The right that a caller needs. Only an extension for 0.5.0 or older may leave it out."""
     action_as_owner: str | None = None
     """The permission required instead of `action` if the request carries a lease."""
     body: type[parameters.Ask] | None = None

@@ -6,9 +6,12 @@ Capabilities contribute their own operations.
 
 from __future__ import annotations
 
+import logging
+from dataclasses import replace
+
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.endpoints import activity, cluster
-from ssgovern.api.http.operation import COMMANDING, FORWARDED, PREFIX, Operation
+from ssgovern.api.http.operation import COMMANDING, FORWARDED, PREFIX, UNSTATED, Operation
 from ssgovern.capability import with_component
 
 DOCUMENT_PATH = f"{PREFIX}/openapi.json"
@@ -22,6 +25,7 @@ _OF_NODES = (
         activity.sessions,
         parameters.SessionsQuery,
         FORWARDED,
+        action="read",
     ),
     Operation(
         "listEvents",
@@ -33,6 +37,7 @@ _OF_NODES = (
         FORWARDED,
         anywhere=True,
         streams=True,
+        action="read",
     ),
     Operation(
         "listAudit",
@@ -51,6 +56,7 @@ _OF_NODES = (
         bodies.Cluster,
         cluster.status,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "listNodes",
@@ -59,6 +65,7 @@ _OF_NODES = (
         bodies.ClusterNodes,
         cluster.nodes,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "listShards",
@@ -67,6 +74,7 @@ _OF_NODES = (
         bodies.Shards,
         cluster.shards,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "getStatus",
@@ -75,6 +83,7 @@ _OF_NODES = (
         bodies.NodeStatus,
         cluster.node_status,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "leaveCluster",
@@ -133,7 +142,16 @@ _OF_NODES = (
     ),
 )
 
-OPERATIONS: tuple[Operation, ...] = (
-    *(operation for _, table in with_component(lambda each: each.http) for operation in table),
-    *_OF_NODES,
-)
+
+def _with_right(operation: Operation) -> Operation:
+    if operation.action != UNSTATED:
+        return operation
+    lack = f"the HTTP operation {operation.id} does not state its right with `action`"
+    assert not getattr(operation.handle, "__module__", "").startswith("ssgovern."), lack
+    if operation.method != "GET":
+        logging.getLogger("ssgovern.http").warning("%s, so every reader may use it", lack)
+    return replace(operation, action="read")
+
+
+_OF_CAPABILITIES = (each for _, table in with_component(lambda e: e.http) for each in table)
+OPERATIONS = tuple(map(_with_right, (*_OF_CAPABILITIES, *_OF_NODES)))

@@ -37,6 +37,7 @@ from ssgovern.service.access import Access, Principal
 from ssgovern.service.audit import Changed
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
+from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -154,6 +155,11 @@ class NativeRequest(Generic[R]):
     def cluster_client(self) -> ClusterClient:
         """The client for calls to other nodes."""
         return self._connection.host.offloader.cluster_client
+
+    @property
+    def worker_queue(self) -> WorkerQueue:
+        """Runs long computations outside the event loop."""
+        return self._connection.host.offloader.worker_queue
 
     gateway = cluster_client
     """The name that older packages use."""

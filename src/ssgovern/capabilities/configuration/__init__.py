@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.configuration.log
     import ssgovern.capabilities.configuration.metrics
     import ssgovern.capabilities.configuration.native
+    import ssgovern.capabilities.configuration.review.doctor
     import ssgovern.capabilities.configuration.service
     import ssgovern.capabilities.configuration.settings
     import ssgovern.capabilities.configuration.simulated
@@ -42,6 +43,7 @@ def _describe() -> Capability[here.service.ConfigService, here.settings.Configur
         run=lambda: here.lifecycle.run,
         operations=lambda: here.native.OPERATIONS,
         http=lambda: here.http.operations.OPERATIONS,
+        doctor=lambda: here.review.doctor.check,
         commands={
             "config": (
                 lambda: here.commands.config.config,

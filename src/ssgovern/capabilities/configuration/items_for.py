@@ -24,12 +24,14 @@ from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.request import WHO, note_changed
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
+from ssgovern.capabilities.configuration.review.changes import ReviewContext
+from ssgovern.capabilities.configuration.review.warnings import review
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.releases import rolled_back
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES
-from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
+from ssgovern.capabilities.configuration.sdk.review import as_published
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigRelease
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
@@ -42,6 +44,7 @@ from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.service.access import INTERNAL, Access, Principal, person_of
 from ssgovern.service.audit import Changed
 from ssgovern.service.fitness import Fitness
+from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
@@ -76,6 +79,10 @@ class HttpPort(Protocol):
     def access(self) -> Access | None:
         """None if the port has no access control."""
 
+    @property
+    def worker_queue(self) -> WorkerQueue:
+        """Runs long computations."""
+
 
 @dataclass(frozen=True, slots=True)
 class ItemsFor:
@@ -90,6 +97,7 @@ class ItemsFor:
     _to_read: str = READ
     _fitness: Fitness | None = None
     """Set for the clients of other registries, which do not wait for a primary as the SDK does."""
+    _workers: WorkerQueue | None = None
 
     @classmethod
     def request(cls, port: HttpPort, scope: Scope, *, with_changes: bool = True) -> ItemsFor:
@@ -102,7 +110,7 @@ class ItemsFor:
             if with_changes and action != "read-secret":
                 note_changed(scope, changes)
 
-        return cls(port.backend, port.access, scope.get(WHO), note)
+        return cls(port.backend, port.access, scope.get(WHO), note, _workers=port.worker_queue)
 
     @classmethod
     def client(cls, context: ProtocolContext, caller: Caller) -> ItemsFor:
@@ -265,6 +273,31 @@ class ItemsFor:
         """
         return Configuration(_CallerClient(self, await self._cluster.registry(namespace)))
 
+    async def review(self, request: pb.ReviewConfigRequest) -> pb.ReviewConfigResponse:
+        """Review changes for the caller."""
+        assert self._workers is not None, "the other registries' protocols carry no warnings"
+        registry, now_s = (
+            await self._cluster.registry(request.namespace),
+            self._backend.runtime.wall_ms() / 1000,
+        )
+        return await review(
+            ReviewContext(registry, self.allows, self._author, self._workers, now_s), request
+        )
+
+    async def warnings(
+        self,
+        key: ServiceKey,
+        version: pb.ConfigVersion,
+        made: pb.PublishConfigResponse | None = None,
+    ) -> Sequence[ChangeWarning]:
+        """Return the warnings about a version: before its publish, or after it with the result."""
+        if made is not None and not made.may_warn:
+            return ()
+        sent = pb.PublishConfigRequest(item=key_to_wire(key), version=version)
+        asked = [as_published(sent, made or pb.PublishConfigResponse())]
+        items = await self.configuration(key.namespace)
+        return await items.review_versions(asked, is_published=made is not None)
+
     # --- changing --------------------------------------------------------------------------
 
     async def publish(
@@ -307,7 +340,7 @@ class ItemsFor:
         """Publish for a protocol whose original stores any value. This modifies `version`.
 
         Content that is not valid for its type is stored as text with the label `INVALID_AS`, unless
-        a schema guards the item. A text that has this label is first tried as that type again.
+        a schema guards the item.
         """
         publish = partial(
             self.publish, key, if_version=if_version, was_secret=was_secret, repeatable=repeatable
@@ -462,9 +495,6 @@ async def _or_text(
     key: ServiceKey,
     version: pb.ConfigVersion,
 ) -> pb.PublishConfigResponse:
-    meant = version.labels.pop(INVALID_AS, "")
-    if version.type == "text" and meant in TYPES:
-        version.type = meant
     try:
         return await publish(version)
     except InvalidArgumentError as error:
@@ -472,9 +502,10 @@ async def _or_text(
             raise
         # The error's message may quote the content, so only its position is stored.
         where = f" (line {error.fields['line']})" if "line" in error.fields else ""
-    what = "JSON Schema" if key.service.endswith(SCHEMA) else version.type
+    meant = version.labels.get(INVALID_AS, "text") if version.type == "text" else version.type
+    what = "JSON Schema" if key.service.endswith(SCHEMA) else meant
     version.comment = version.comment or f"stored as text: not accepted as {what}{where}"
-    version.labels[INVALID_AS], version.type = version.type, "text"
+    version.labels[INVALID_AS], version.type, version.keep.as_text = meant, "text", True
     return await publish(version)
 
 
@@ -496,10 +527,12 @@ class _CallerClient(CapabilityClient):
         repeatable: bool = False,
         timeout: float | None = None,
     ) -> M:
-        assert key is not None, "only `ask_for_all` has no key"
         items = self._items
         response: Message
-        if isinstance(request, pb.ReadConfigRequest):
+        if key is None:
+            assert isinstance(request, pb.ReviewConfigRequest), "all other requests have a key"
+            response = await items.review(request)
+        elif isinstance(request, pb.ReadConfigRequest):
             response = await items.read(key, request.version, before=request.before)
         else:
             assert isinstance(request, pb.PublishConfigRequest), f"ask `ItemsFor` to {operation}"

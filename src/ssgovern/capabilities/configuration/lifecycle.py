@@ -30,6 +30,7 @@ async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> Asyn
         return not is_own and context.access.is_granted("config-approve", key)
 
     service.is_protected = is_protected
+    service.wall_ms = runtime.wall_ms
     service.versions_kept = settings.versions_kept
     service.secrets_unfit_s = settings.secrets_unfit_s
     if settings.days_kept:

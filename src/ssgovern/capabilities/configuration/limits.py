@@ -58,6 +58,13 @@ page even if the page is not full.
 """
 CONFIG_GROUP_SCHEMA_MS = 5_000
 """How long a group schema fetched from another node is cached."""
+CONFIG_REVIEW_MS = 2_000
+"""How long a publisher waits for the warnings, after its change has been committed."""
+CONFIG_REVIEW_MS_MAX = 10_000
+CONFIG_REVIEWED_MAX = 100
+CONFIG_WARNINGS_MAX = 200
+CONFIG_WARNING_CHARS_MAX = 1_000
+"""These four limit one request for a review."""
 CONFIG_SCHEMA_TIMEOUT_MS = 2_000
 CONFIG_GROUP_SCHEMAS_MAX = 256
 """The size of a node's cache for the group schemas that it has fetched from other nodes."""

@@ -17,6 +17,8 @@ from ssgovern.capabilities.configuration import demanding
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
+from ssgovern.capabilities.configuration.review.changes import ReviewContext
+from ssgovern.capabilities.configuration.review.warnings import may_warn, review
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.group_schemas import (
@@ -25,7 +27,7 @@ from ssgovern.capabilities.configuration.validating.group_schemas import (
 )
 from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
-from ssgovern.model import Outcome, ServiceKey
+from ssgovern.model import Outcome, ServiceKey, check_name
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
 from ssgovern.replication.primary import Proposal
 from ssgovern.service.audit import Changed
@@ -78,6 +80,7 @@ def _answer_publish(
     outcome: Outcome,
 ) -> pb.PublishConfigResponse:
     response = published(proposal, outcome)
+    response.may_warn = may_warn(name, response.version)
     if not outcome.instance_revision:
         changes = partial(call.service.changes_of, name, outcome)
         call.note(target, action=action, changes=changes)
@@ -90,6 +93,28 @@ def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:
     """Validate a version without publishing it."""
     response = pb.PublishConfigResponse(unchanged=True)
     _validated(call, call.request, lambda _call, _draft: call.reply(response), is_publish=False)
+
+
+def _review(call: NativeRequest[pb.ReviewConfigRequest]) -> None:
+    request = call.request
+    check_name("namespace", request.namespace)
+    try:
+        call.access.reach(call.principal, "config-publish", namespace=request.namespace)
+    except PermissionDeniedError:
+        first = request.items[0] if request.items else pb.ReviewedItem()
+        call.check("config-read", ServiceKey(request.namespace, first.group, first.name))
+
+    async def respond() -> pb.ReviewConfigResponse:
+        registry, now_s = (
+            await call.cluster_client.registry(request.namespace),
+            call.service.wall_ms() / 1000,
+        )
+        return await review(
+            ReviewContext(registry, call.allows, call.name, call.worker_queue, now_s), request
+        )
+
+    if call.try_admit():
+        call.wait(respond, then=call.reply)
 
 
 def _validated(
@@ -403,6 +428,8 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "publish": NativeOperation(pb.PublishConfigRequest, _publish, "config-publish", _item),
     # A dry run of "publish": it only validates.
     "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),
+    # It needs the right to read or to publish each item, which the handler checks.
+    "review": NativeOperation(pb.ReviewConfigRequest, _review, ""),
     "read": NativeOperation(pb.ReadConfigRequest, _read, "config-read", _item),
     "proposals": NativeOperation(pb.ConfigProposalsRequest, _proposals, "config-read"),
     "proposal": NativeOperation(pb.ReadConfigProposalRequest, _proposal, "config-read", _item),

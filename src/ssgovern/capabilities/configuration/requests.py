@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping
 
 from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.sdk.content import check_size
+from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import check_text
@@ -70,6 +70,14 @@ def copy_kept(keep: pb.ConfigKeep, newest: pb.ConfigVersion, version: pb.ConfigV
         version.labels.update(newest.labels)
         if version.checksum != newest.checksum:
             version.labels.pop(_DATA_KEY_LABEL, None)
+    # An item that a port has stored as text gets its type back, unless the publisher states one.
+    meant = newest.labels.get(INVALID_AS)
+    is_same = (version.checksum, version.type) == (newest.checksum, newest.type)
+    if meant in TYPES and not (keep.as_text or is_same):
+        is_echoed = INVALID_AS in version.labels and not keep.labels
+        if version.type == "text" and (keep.type or is_echoed):
+            version.type = meant
+        version.labels.pop(INVALID_AS, None)
 
 
 def _check_labels(labels: Mapping[str, str]) -> None:

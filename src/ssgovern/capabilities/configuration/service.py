@@ -108,6 +108,7 @@ class ConfigService:
         self.versions_kept = 100
         self.kept_after_ms: Callable[[], int] = lambda: 0
         """Returns a cut-off time. Newer versions are kept even if they exceed `versions_kept`."""
+        self.wall_ms: Callable[[], int] = lambda: 0
         self.publishes = 0
         """Number of versions proposed to the log."""
         self.reads = 0
@@ -145,7 +146,8 @@ class ConfigService:
         self._registry.placement.check_write(shard)
         items = self._items(shard)
         item = items.get(key)
-        if sent.HasField("keep") and item is not None and (newest := item.decoded(item.last)):
+        needs_newest = sent.HasField("keep") or INVALID_AS in version.labels
+        if needs_newest and item is not None and (newest := item.decoded(item.last)):
             copy_kept(sent.keep, newest, version)
         other = items.get(counterpart)
         claim = claim_on(key.service)

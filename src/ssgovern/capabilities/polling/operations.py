@@ -32,5 +32,6 @@ OPERATIONS = (
         anywhere=True,
         # A program that calls nobody still follows its own rules.
         other_action="register",
+        action="read",
     ),
 )

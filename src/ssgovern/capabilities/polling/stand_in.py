@@ -22,7 +22,7 @@ from ssgovern.capabilities.proxy.agent.source import (
     ServiceState,
     SourceForm,
 )
-from ssgovern.capabilities.rules.language.proxies import reported_by_poller
+from ssgovern.capabilities.rules.enforcers.reports import reported_by_poller
 from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey

@@ -44,6 +44,7 @@ OPERATIONS = (
         parameters.NamespacesQuery,
         FORWARDED,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "listServices",
@@ -54,6 +55,7 @@ OPERATIONS = (
         parameters.ServicesQuery,
         FORWARDED,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "listTargets",
@@ -64,6 +66,7 @@ OPERATIONS = (
         targets.TargetsQuery,
         FORWARDED,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "followServices",
@@ -77,6 +80,7 @@ OPERATIONS = (
         anywhere=True,
         headers=("Last-Event-ID",),
         streams=True,
+        action="read",
     ),
     Operation(
         "getService",
@@ -90,6 +94,7 @@ OPERATIONS = (
         headers=("Last-Event-ID",),
         tagged=True,
         streams=True,
+        action="read",
     ),
     Operation(
         "getInstance",
@@ -100,6 +105,7 @@ OPERATIONS = (
         parameters.InstanceQuery,
         (*FORWARDED, ErrorCode.NOT_FOUND),
         tagged=True,
+        action="read",
     ),
     Operation(
         "registerInstance",
@@ -212,5 +218,6 @@ OPERATIONS = (
         draining.subscribers,
         parameters.SubscribersQuery,
         FORWARDED,
+        action="read",
     ),
 )

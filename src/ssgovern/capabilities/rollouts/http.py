@@ -91,6 +91,7 @@ OPERATIONS = (
         bodies.RolloutList,
         _history,
         errors=FORWARDED,
+        action="read",
     ),
     Operation(
         "getRollout",
@@ -99,6 +100,7 @@ OPERATIONS = (
         Rollout,
         _newest,
         errors=(*FORWARDED, ErrorCode.NOT_FOUND),
+        action="read",
     ),
     Operation(
         "steerRollout",
@@ -132,5 +134,6 @@ OPERATIONS = (
         _recent,
         errors=FORWARDED,
         anywhere=True,
+        action="read",
     ),
 )

@@ -21,6 +21,9 @@ from ssgovern.capabilities.rollouts.model import (
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, alarms_named
 from ssgovern.capabilities.rollouts.transitions import aligned
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules
+from ssgovern.capabilities.rules.enforcement.followers import (
+    unable_clients,
+)
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.language.items import DocumentName
@@ -245,7 +248,7 @@ async def _survey_callers(
         reason = error.message.partition(": ")[2] if "line" in error.fields else error.message
         reason = re.sub(r"^rules\[\d+\]\.", "", reason)
         raise InvalidArgumentError(f"the rollout's rule cannot be published: {reason}") from None
-    unable = await store.unable(checked.document)
+    unable = await unable_clients(store, checked.document)
     # A node follows a service for its ports, which are named below if a client has asked there.
     clients = [each.client for each in unable if each.client.client_name != NODE_CLIENT_NAME]
     named = [f"{each.client_name} at {each.address}" for each in clients]

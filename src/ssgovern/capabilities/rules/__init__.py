@@ -8,8 +8,8 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.rules.checking.documents
-    import ssgovern.capabilities.rules.commands.changing
     import ssgovern.capabilities.rules.commands.consumers
+    import ssgovern.capabilities.rules.commands.edits
     import ssgovern.capabilities.rules.commands.rules
     import ssgovern.capabilities.rules.console
     import ssgovern.capabilities.rules.doctor
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.quota.metrics
     import ssgovern.capabilities.rules.quota.native
     import ssgovern.capabilities.rules.quota.service
+    import ssgovern.capabilities.rules.review
 
     here = ssgovern.capabilities.rules
 else:
@@ -44,10 +45,11 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
                 lambda: here.commands.consumers.consumers,
                 "Make and revoke the API keys of a gateway's clients.",
             ),
-            "switch": (lambda: here.commands.changing.switch, "Turn a service's switch on or off."),
+            "switch": (lambda: here.commands.edits.switch, "Turn a service's switch on or off."),
         },
         item_mark="/ssg-rules.",
         item_format=lambda: here.checking.documents.FORMAT,
+        item_review=lambda: here.review.review,
         implied_rights=lambda: here.language.items.implied_rights,
     )
 

@@ -7,12 +7,22 @@ from dataclasses import replace
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
-from ssgovern.capabilities.rules.checking.doubts import labels_text
+from ssgovern.capabilities.rules.checking.warnings import labels_text
 from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language.fields import declared_fields, kind_of, used_fields
 from ssgovern.capabilities.rules.language.reference import RuleDecision, decide
 from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.capabilities.rules.language.values import Field
 from ssgovern.capabilities.rules.sdk.outside import NO_RETRY, for_outside, has_own
 from ssgovern.model.instance import Instance
+
+_WORDED = """
+    to split sticky otherwise mirror.to mirror.share fault.share fault.delay fault.answer timeout
+    attempt-timeout retry.on retry.attempts retry.methods balance.by balance.key balance.near
+    balance.warmup at by rate concurrency wait shared adaptive.median answer fallback level open-for
+    open-when.ratio open-when.of-at-least open-when.within open-when.in-a-row members enter.at
+    enter.match enter.share enter.sticky
+"""
 
 
 class ExplainedStep(NamedTuple):
@@ -111,6 +121,7 @@ def _explain(
     steps += _route_steps(decision, are_known=instances is not None)
     steps += _call_steps(decision.call)
     steps += limit_steps("callee", service, decision.callee_limits)
+    steps += _further_steps(steps, rules)
     reached = _ids(each for way in decision.ways for each in way.instances)
     failing = sum(way.share for way in decision.ways if not way.instances)
     closed = [e for e in (*decision.caller_limits, *decision.callee_limits) if e.concurrency == 0]
@@ -127,6 +138,27 @@ def _explain(
         if rescue := next((each for each in breakers if each.fallback or each.answer), None):
             result += f", and the caller gets {_instead(rescue)}"
     return Explanation(tuple(steps), result)
+
+
+def _further_steps(steps: Sequence[ExplainedStep], rules: model.RuleSet) -> list[ExplainedStep]:
+    """Name the fields of the deciding rules for which the steps have no words of their own."""
+    declared, places = declared_fields(), {each.rule: each.step for each in steps}
+    return [
+        ExplainedStep(
+            places[rule.id],
+            f"{declared[path].label[0].lower()}: {_value(declared[path], value)}",
+            rule.id,
+        )
+        for rule in (*rules.lanes, *rules.limits, *rules.breakers, *rules.routes, *rules.calls)
+        for path, value in (used_fields(rule).items() if rule.id in places else ())
+        if path.startswith(kind_of(rule)) and path.partition(".")[2] not in _WORDED.split()
+    ]
+
+
+def _value(field: Field, value: object) -> str:
+    if isinstance(value, float):
+        return _duration(value) if field.attribute.endswith("_s") else _percent(value)
+    return " ".join(map(str, value)) or "none" if isinstance(value, tuple) else str(value)
 
 
 def _lane_steps(decision: RuleDecision) -> Iterator[ExplainedStep]:

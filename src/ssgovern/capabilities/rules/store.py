@@ -7,26 +7,23 @@ apply to rules as they do to any item. A node's own client has all rights, so a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVarTuple
 
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigItem, ConfigVersion
-from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
-from ssgovern.capabilities.rules.checking.doubts import (
-    doubts_of,
-    empty_selections,
-    forwarded_to,
-    selects_instances,
+from ssgovern.capabilities.configuration.sdk.review import reviewed
+from ssgovern.capabilities.configuration.sdk.values import (
+    Audience,
+    ChangeWarning,
+    ConfigItem,
+    ConfigVersion,
 )
-from ssgovern.capabilities.rules.checking.exposure import exposures
-from ssgovern.capabilities.rules.checking.receivers import unknown_receivers
+from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
-from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.items import (
     MARK,
     DocumentName,
@@ -36,25 +33,22 @@ from ssgovern.capabilities.rules.language.items import (
 )
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
-    LimitRule,
     Rule,
     RuleDocument,
     RuleSet,
 )
 from ssgovern.capabilities.rules.language.parsing import read_canonical
-from ssgovern.capabilities.rules.language.proxies import unobeyed
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.language.values import suggestion
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Delivery, Subscriber
+from ssgovern.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     PermissionDeniedError,
     RevisionConflictError,
-    SsGovernError,
 )
-from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -113,13 +107,6 @@ class ReleasedDocument(NamedTuple):
     if_version: int
 
 
-class OutdatedClient(NamedTuple):
-    """A live client that would ignore some rules."""
-
-    client: Subscriber
-    reason: str
-
-
 class SwitchChange(NamedTuple):
     """The result of setting a switch."""
 
@@ -127,16 +114,6 @@ class SwitchChange(NamedTuple):
     rule: Rule
     version: ConfigVersion
     is_changed: bool
-
-
-class RuleFollower(NamedTuple):
-    """A client of a service, and the version of each document that it has applied."""
-
-    client: Subscriber
-    versions: dict[str, int]
-    """For each document title, the version that the client uses, or 0 if it uses none."""
-    problem: str
-    """Why the client ignores rules; empty if it does not."""
 
 
 class RuleStore:
@@ -281,46 +258,16 @@ class RuleStore:
         documents |= {DocumentName.of(each): each for each in instead}
         return rules_for(service, filter(None, documents.values()), now_s)
 
-    async def exposed(self, documents: Sequence[RuleDocument], now_s: float) -> list[str]:
-        """Warn of open entries that reach what others guard, once `documents` are published."""
-        found: list[str] = []
-        for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
-            new = {DocumentName.of(each): each for each in documents if each.service == gateway}
-            try:
-                stored = {each.name: each.document for each in await self.beside(new)}
-            except SsGovernError as error:
-                found.append(f"not compared with the other entries of {gateway}: {error.message}")
-            else:
-                entries = rules_for(gateway, filter(None, (stored | new).values()), now_s).entries
-                found += (warning for _, warning in exposures(entries))
-        return found
-
-    async def warnings(
-        self, document: RuleDocument, now_s: float, may_read: Callable[[ServiceKey], bool]
-    ) -> list[str]:
-        """List what a document probably gets wrong.
-
-        The warnings quote labels, so they cover instances only if the user may read the service.
-        """
-        found = [*doubts_of(document, now_s), *await unknown_receivers(self._registry, document)]
-        found += await self.exposed([document], now_s)
-        key = ServiceKey(self._registry.namespace, self._group, document.service)
-        try:
-            for name in forwarded_to(document):
-                is_visible = may_read(key._replace(service=name))
-                if is_visible and not await self._registry.get(name, group=key.group):
-                    found.append(f"the registry knows no instance of {name}, so requests get 503")
-        except SsGovernError as error:
-            found.append(f"not compared with the running instances: {error.message}")
-        if key.service == EVERY_SERVICE or not (
-            selects_instances(document, now_s) and may_read(key)
-        ):
-            return found
-        try:
-            instances = await self._registry.get(key.service, group=key.group)
-        except SsGovernError as error:
-            return [*found, f"not compared with the running instances: {error.message}"]
-        return [*found, *empty_selections(document, instances, now_s)]
+    async def review(
+        self, changes: Mapping[DocumentName, int | CheckedDocument | None]
+    ) -> tuple[ChangeWarning, ...]:
+        """Return the node's warnings about stored versions, new documents, and deletions (None)."""
+        asked = [
+            reviewed(self.group_of(name), name.item, e.text.encode() if isinstance(e, tuple) else e)
+            for name, e in changes.items()
+        ]
+        is_published = len(asked) == 1 and bool(asked[0].version.version)
+        return await self._items.review_versions(asked, is_published=is_published)
 
     # --- writing ---------------------------------------------------------------------------
 
@@ -473,97 +420,9 @@ class RuleStore:
             name.item, group=self.group_of(name), timeout=timeout_s, deleted_too=True
         )
 
-    async def unable(
-        self, document: RuleDocument, may_read: Callable[[ServiceKey], bool] | None = None
-    ) -> list[OutdatedClient]:
-        """List the live clients that would ignore some rules of a document.
-
-        This includes clients that follow no rules at all, but only if the document is for a single
-        service and the user may read that service. A node's own client may read all, so a handler
-        passes `may_read`.
-        """
-        needed, name = features_of(document), DocumentName.of(document)
-        if not needed:
-            return []
-        following = await self.following(name)
-        found = [
-            OutdatedClient(each, f"it does not know {', '.join(sorted(unknown))}")
-            for each in following
-            # Skip a client that reports no features. It either reads the item as plain text, or is
-            # connected to an older node.
-            if each.features and (unknown := needed - {*each.features})
-        ]
-        found += [
-            OutdatedClient(each, f"it cannot obey {', '.join(map(str, gaps))}")
-            for each in following
-            if (gaps := unobeyed(document, each.features))
-        ]
-        if may_read is not None and not may_read(
-            ServiceKey(self._registry.namespace, self._group, document.service)
-        ):
-            return found
-        if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
-            callers = await self._ungoverned(document.service, following)
-            found += [OutdatedClient(each, _why_no_rules(each)) for each in callers]
-        return found
-
-    async def followers(self, service: str) -> list[RuleFollower]:
-        """List a service's clients with the versions that they use, which may be a second old."""
-        check_service(service)
-        following = await self.following(DocumentName(service, "route"))
-        # A node follows the rules only to compute the items of Sentinel and Dubbo.
-        following = [each for each in following if each.client_name != NODE_CLIENT_NAME]
-        versions: dict[str, dict[str, int]] = {each.session_id: {} for each in following}
-        problems: dict[str, str] = {}
-        for name, _, _ in await self.listed(service, EVERY_SERVICE):
-            for each in await self.following(name):
-                if each.session_id in versions:
-                    versions[each.session_id][name.title] = each.version
-                    if each.rejection:
-                        problems[each.session_id] = f"{name.title}: {each.rejection}"
-                    elif each.warning:
-                        problems.setdefault(each.session_id, f"{name.title}: {each.warning}")
-        return [
-            *(
-                RuleFollower(each, versions[each.session_id], problems.get(each.session_id, ""))
-                for each in following
-            ),
-            *(
-                RuleFollower(e, {}, _why_no_rules(e))
-                for e in await self._ungoverned(service, following, of_ports=True)
-            ),
-        ]
-
     async def following(self, name: DocumentName) -> Sequence[Subscriber]:
         """List the clients that follow a document."""
         return (await self._items.followers(name.item, group=self.group_of(name))).subscribers
-
-    async def _ungoverned(
-        self, service: str, following: Sequence[Subscriber], *, of_ports: bool = False
-    ) -> list[Subscriber]:
-        """With `of_ports`, the Nacos clients are listed instead of the nodes that serve them."""
-        if service == EVERY_SERVICE:
-            return []
-        governed = {each.session_id for each in following}
-        try:
-            key = ServiceKey(self._registry.namespace, self._group, service)
-            found = await self._registry.capability("rules").callers(key)
-        except PermissionDeniedError:
-            # The user may publish rules but may not see the service's clients, so report none.
-            return []
-        others = [each for each in found.subscribers if each.session_id not in governed]
-        if not of_ports:
-            return [each for each in others if not each.port]
-        is_all_listed = {*found.unconfirmed_ports} <= {each.port for each in others}
-        return [e for e in others if not (is_all_listed and e.client_name == NODE_CLIENT_NAME)]
-
-
-def _why_no_rules(client: Subscriber) -> str:
-    if client.port:
-        return "it obeys rules only through Sentinel or Dubbo"
-    if client.client_name == NODE_CLIENT_NAME:
-        return "it serves callers on its other ports, of which only Sentinel and Dubbo obey rules"
-    return "it follows the service, but no rules"
 
 
 def audited_change(name: DocumentName, made: ConfigVersion) -> tuple[str, str, str]:

@@ -22,6 +22,7 @@ from ssgovern.errors import (
     OverloadedError,
     Retry,
     ShuttingDownError,
+    SsGovernError,
     UnauthenticatedError,
     UnavailableError,
 )
@@ -180,12 +181,10 @@ class TelemetryService:
     async def send(self, cluster_client: ClusterClient, question: bytes) -> bytes:
         """Return the answer of the first collector that can be reached."""
         collectors = await self.collectors(cluster_client)
+        if not collectors:
+            raise UnavailableError(NO_COLLECTOR, collectors="none")
         down = ", ".join(each.id for each in collectors)
-        why = (
-            f"the telemetry collector is starting, down or cut off ({down}): see its log"
-            if down
-            else NO_COLLECTOR
-        )
+        why = f"the telemetry collector is starting, down or cut off ({down}): see its log"
         available = [each for each in collectors if each.is_available]
         # Start at a random collector. That spreads the load, and a collector that hangs does not
         # delay every query.
@@ -211,6 +210,11 @@ class TelemetryService:
         if collector.node_id == self.node_id:
             return Trust(self.tls.material.myself, collector.host)
         return Trust(self.tls.material.dialling, collector.host)
+
+
+def lacks_collector(error: SsGovernError) -> bool:
+    """Whether a query failed because the cluster has no collector at all."""
+    return error.fields.get("collectors") == "none"
 
 
 def visible_in(reach: Reach, namespace: str) -> list[str]:

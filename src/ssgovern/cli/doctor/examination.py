@@ -21,7 +21,6 @@ from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.audit import audit_page
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
-from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.health.backups import backup_age
 from ssgovern.health.causes import with_causes
@@ -31,6 +30,7 @@ from ssgovern.health.nodes import facts_of
 from ssgovern.health.placement import health_of
 from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.pb import health_pb2 as pb
 
 _NAMESPACES_MAX = 100

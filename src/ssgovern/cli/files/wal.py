@@ -10,10 +10,11 @@ from pathlib import Path
 
 import click
 
+from ssgovern.capability import has_part, make_part
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import Cell, bytes_text, print_facts, print_json, print_table, visible
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.registry.parts import Described, is_known, make_part
+from ssgovern.registry.parts import Described
 from ssgovern.runtime.real import RealDisk
 from ssgovern.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.wire.codec import MALFORMED, key_to_wire
@@ -216,7 +217,7 @@ def _services_of(change: log_pb2.Record) -> Iterator[model_pb2.ServiceKey]:
             yield change.updated.service
         case "check_changed":
             yield change.check_changed.service
-        case "capability" if is_known(change.capability.name):
+        case "capability" if has_part(change.capability.name):
             yield key_to_wire(_described(change).key)
         case _:
             return
@@ -248,7 +249,7 @@ def _story(change: log_pb2.Record) -> str:
             ended = change.session_ended
             how = _SESSION_ENDS.get(ended.reason, f"reason {ended.reason}")
             return f"session {ended.session_id.hex()[:8]} ended ({how})"
-        case "capability" if is_known(change.capability.name):
+        case "capability" if has_part(change.capability.name):
             described = _described(change)
             return f"{change.capability.name} {'/'.join(described.key)}: {described.story}"
         case "epoch_started":

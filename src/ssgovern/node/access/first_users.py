@@ -24,6 +24,7 @@ from ssgovern.node.access.passwords import hash_now, verify_now
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.service.access import Access, new_token
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.storage.files import create_durably
 
 log = logging.getLogger("ssgovern.node")
@@ -68,4 +69,6 @@ async def set_up_users(config: ServerConfig, access: Access, root: Disk, runtime
 
 
 def _changed(state: AccessState, command: AddToken | SetUser, runtime: Runtime) -> AccessState:
-    return state.changed(decide_access(state, command, runtime.wall_ms()).change or AccessChange())
+    return state.changed(
+        decide_access(state, command, runtime.wall_ms(), BUILT_IN).change or AccessChange()
+    )

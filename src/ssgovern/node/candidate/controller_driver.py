@@ -69,6 +69,7 @@ from ssgovern.node.candidate.voters import change_candidates, demote_leaving
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.transport.signal import Signal
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import MessageType
@@ -408,7 +409,7 @@ class ControllerDriver:
         if type_ == MessageType.FORWARDED_COMMAND:
             forwarded = decode(peer_pb2.ForwardedCommandRequest, body)
             if forwarded.HasField("access"):
-                sentence, _ = await self._decide(command_from_wire(forwarded.access))
+                sentence, _ = await self._decide(command_from_wire(forwarded.access, BUILT_IN))
             else:
                 sentence = await self.command(forwarded.command)
             return encode(native_pb2.ClusterCommandResponse(sentence=sentence))

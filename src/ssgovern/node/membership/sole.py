@@ -27,6 +27,7 @@ from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.runtime import Disk
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 _SESSION = 1
@@ -108,8 +109,8 @@ class SoleMembership:
         raise AssertionError("a primary without replicas never asks to change its row")
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
-        wanted, access = command_from_wire(request), self._metadata.state.access
-        change, sentence = decide_access(access, wanted.command, wanted.time_ms)
+        wanted, access = command_from_wire(request, BUILT_IN), self._metadata.state.access
+        change, sentence = decide_access(access, wanted.command, wanted.time_ms, BUILT_IN)
         if change is not None:
             access = access.changed(change)
             await access_store.save(self._root, access)

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.controller.access import AccessState
 from ssgovern.controller.rows import first_epoch
 from ssgovern.errors import ConfigError, CorruptionError
@@ -124,7 +125,7 @@ async def restore_backup(
 
 def state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
     """Decode one shard of a backup. Raises CorruptionError."""
-    state = ShardState(ShardId(saved.shard))
+    state = ShardState(ShardId(saved.shard), make_part)
     try:
         restore(state, saved.position, chunks)
     except MALFORMED as error:

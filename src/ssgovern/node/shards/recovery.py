@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
 from ssgovern.registry.snapshot import restore
@@ -200,7 +201,7 @@ async def _apply(state: ShardState, log: ShardLog, up_to: int) -> None:
 async def _load_states(
     snapshot_disk: Disk, identity: bytes, on_progress: OnRecovered
 ) -> tuple[list[ShardState], dict[int, LogPosition]]:
-    states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
+    states = [ShardState(ShardId(shard), make_part) for shard in range(SHARDS)]
     snapshotted: dict[int, LogPosition] = {}
     snapshots = await load_snapshots(snapshot_disk, identity)
     for number, snapshot in enumerate(snapshots):

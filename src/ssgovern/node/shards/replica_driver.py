@@ -20,6 +20,7 @@ from functools import partial
 from typing import NamedTuple, Protocol, assert_never
 
 from ssgovern import limits
+from ssgovern.capability import make_part
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.node.shards.applier import Applier
@@ -281,7 +282,7 @@ class ReplicaDriver:
         """
         replica, shard, position = hosted.replica, hosted.shard, snapshot.position
         chunks = list(chunks_of(snapshot.state))
-        state = ShardState(shard)
+        state = ShardState(shard, make_part)
         for chunk in chunks:
             restore_chunk(state, log_pb2.SnapshotChunk.FromString(chunk))
             await asyncio.sleep(0)

@@ -72,14 +72,16 @@ class ConfigVersion(_message.Message):
     def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ..., credential: _Optional[str] = ...) -> None: ...
 
 class ConfigKeep(_message.Message):
-    __slots__ = ("type", "description", "labels")
+    __slots__ = ("type", "description", "labels", "as_text")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
+    AS_TEXT_FIELD_NUMBER: _ClassVar[int]
     type: bool
     description: bool
     labels: bool
-    def __init__(self, type: _Optional[bool] = ..., description: _Optional[bool] = ..., labels: _Optional[bool] = ...) -> None: ...
+    as_text: bool
+    def __init__(self, type: _Optional[bool] = ..., description: _Optional[bool] = ..., labels: _Optional[bool] = ..., as_text: _Optional[bool] = ...) -> None: ...
 
 class ConfigRelease(_message.Message):
     __slots__ = ("name", "members")
@@ -325,18 +327,56 @@ class PrepareConfigRequest(_message.Message):
     def __init__(self, publish: _Optional[_Union[PublishConfigRequest, _Mapping]] = ..., attempt: _Optional[_Union[ConfigAttempt, _Mapping]] = ...) -> None: ...
 
 class PublishConfigResponse(_message.Message):
-    __slots__ = ("epoch", "revision", "version", "unchanged", "changes")
+    __slots__ = ("epoch", "revision", "version", "unchanged", "changes", "may_warn")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     UNCHANGED_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
+    MAY_WARN_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     revision: int
     version: ConfigVersion
     unchanged: bool
     changes: _containers.RepeatedCompositeFieldContainer[_native_pb2.AuditField]
-    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., unchanged: _Optional[bool] = ..., changes: _Optional[_Iterable[_Union[_native_pb2.AuditField, _Mapping]]] = ...) -> None: ...
+    may_warn: bool
+    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., unchanged: _Optional[bool] = ..., changes: _Optional[_Iterable[_Union[_native_pb2.AuditField, _Mapping]]] = ..., may_warn: _Optional[bool] = ...) -> None: ...
+
+class ReviewConfigRequest(_message.Message):
+    __slots__ = ("namespace", "items", "patience_ms")
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    ITEMS_FIELD_NUMBER: _ClassVar[int]
+    PATIENCE_MS_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    items: _containers.RepeatedCompositeFieldContainer[ReviewedItem]
+    patience_ms: int
+    def __init__(self, namespace: _Optional[str] = ..., items: _Optional[_Iterable[_Union[ReviewedItem, _Mapping]]] = ..., patience_ms: _Optional[int] = ...) -> None: ...
+
+class ReviewedItem(_message.Message):
+    __slots__ = ("group", "name", "version")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    group: str
+    name: str
+    version: ConfigVersion
+    def __init__(self, group: _Optional[str] = ..., name: _Optional[str] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ...) -> None: ...
+
+class ReviewConfigResponse(_message.Message):
+    __slots__ = ("warnings",)
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    warnings: _containers.RepeatedCompositeFieldContainer[ConfigWarning]
+    def __init__(self, warnings: _Optional[_Iterable[_Union[ConfigWarning, _Mapping]]] = ...) -> None: ...
+
+class ConfigWarning(_message.Message):
+    __slots__ = ("code", "message", "item")
+    CODE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ITEM_FIELD_NUMBER: _ClassVar[int]
+    code: str
+    message: str
+    item: str
+    def __init__(self, code: _Optional[str] = ..., message: _Optional[str] = ..., item: _Optional[str] = ...) -> None: ...
 
 class ReleaseConfigResponse(_message.Message):
     __slots__ = ("epoch", "revision", "member")

@@ -12,10 +12,10 @@ from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.judging import sentinel_items, verdicts_on
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus, Shortfall
 from ssgovern.capabilities.rules.enforcement.wording import CAUSES
+from ssgovern.capabilities.rules.enforcers.reports import reported_by, reported_by_poller
+from ssgovern.capabilities.rules.enforcers.sdk import KNOWN_FEATURES
 from ssgovern.capabilities.rules.language import roles
-from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.capabilities.rules.language.proxies import reported_by, reported_by_poller
 from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.model import Instance
 

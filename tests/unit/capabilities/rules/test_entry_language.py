@@ -7,9 +7,9 @@ import json
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
-from ssgovern.capabilities.rules.checking.doubts import doubts_of
 from ssgovern.capabilities.rules.checking.exposure import exposures
-from ssgovern.capabilities.rules.language.features import features_of
+from ssgovern.capabilities.rules.checking.warnings import of_document
+from ssgovern.capabilities.rules.enforcers.sdk import features_of
 from ssgovern.capabilities.rules.language.model import ALWAYS, Match, RuleSet
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.errors import InvalidArgumentError
@@ -160,7 +160,7 @@ def test_the_gateway_may_balance_by_the_client_s_address(caller: str, warnings: 
     """Unlike other callers it knows that address, and socket.io needs such a rule."""
     rule = f"{{match: {{caller: {caller}}}, balance: {{by: hash, key: ip}}}}"
     document = check_text(f"{{kind: call, service: chat, rules: [{rule}]}}").document
-    assert len([*doubts_of(document, 0)]) == warnings
+    assert len([*of_document(document, 0)]) == warnings
 
 
 @pytest.mark.parametrize(

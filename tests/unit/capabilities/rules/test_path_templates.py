@@ -9,9 +9,9 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.overlap import covers
+from ssgovern.capabilities.rules.enforcers.sdk import features_of
 from ssgovern.capabilities.rules.java import sentinel
 from ssgovern.capabilities.rules.java.checking import left_out
-from ssgovern.capabilities.rules.language.features import features_of
 from ssgovern.capabilities.rules.language.matching import compile_match, compile_matched_pattern
 from ssgovern.capabilities.rules.language.model import Match, RuleDocument, RuleSet
 from ssgovern.capabilities.rules.language.parsing import read_canonical

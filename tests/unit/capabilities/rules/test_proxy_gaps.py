@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import runpy
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -15,7 +16,12 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.commands.rules import check
-from ssgovern.capabilities.rules.language.proxies import GAPS, gaps_of, reported_by
+from ssgovern.capabilities.rules.enforcement.followers import (
+    unable_clients,
+)
+from ssgovern.capabilities.rules.enforcers.reports import ENFORCERS, gaps_of, reported_by
+from ssgovern.capabilities.rules.language.fields import declared_fields, field_at
+from ssgovern.capabilities.rules.language.values import Field, duration
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.model import ServiceKey
@@ -65,14 +71,21 @@ def test_each_gap_is_found(kind: str, text: str, in_envoy: str, in_grpc: str) ->
     assert [each.name for each in gaps_of(rule, "grpc")] == in_grpc.split()
 
 
-def test_each_gap_is_tested_documented_and_fits_a_report() -> None:
-    names = {each.name for gaps in GAPS.values() for each in gaps}
-    assert names == {name for case in CASES for name in " ".join(case[2:]).split()}
-    for page in ("rules-envoy.md", "rules-envoy.zh-CN.md"):
-        text = (Path(__file__).parents[4] / "docs" / page).read_text("utf-8")
-        assert not [name for name in names if f"`{name}`" not in text]
+def test_a_report_fits_its_limit_and_the_manual_has_the_table() -> None:
     both = dict.fromkeys((*reported_by("sidecar", serves="x" * 500), *reported_by("grpc")))
     assert len(" ".join(both)) <= limits.RULE_FEATURES_CHARS_MAX
+    script = runpy.run_path(str(Path(__file__).parents[4] / "scripts/rule_fields.py"))
+    for path, text in script["pages"]():
+        assert path.read_text("utf-8") == text, "run scripts/rule_fields.py"
+    assert all(len(each.label) == 2 for each in declared_fields().values())
+
+
+def test_a_field_that_is_only_declared_is_enforced_by_nobody(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setitem(field_at("call", ()).fields, "hedge", Field("timeout_s", duration))
+    [rule] = rules_of(call="[{hedge: 1s}]").calls
+    assert all({"hedge", "call"} & {gap.name for gap in each.gaps_in(rule)} for each in ENFORCERS)
 
 
 def test_check_lists_the_gaps(tmp_path: Path) -> None:
@@ -109,7 +122,7 @@ def test_publishing_names_only_the_proxies_whose_task_a_rule_is() -> None:
                 text = (
                     f"{{kind: limit, service: orders, rules: [{{at: {at}, rate: 1/s, wait: 1s}}]}}"
                 )
-                found = await RuleStore(client).unable(check_text(text).document)
+                found = await unable_clients(RuleStore(client), check_text(text).document)
                 return {each.client.client_name: each.reason for each in found}
 
             waits = "it cannot obey wait (a call over the limit is rejected at once)"

@@ -17,8 +17,11 @@ from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.console import canaries, forms
 from ssgovern.capabilities.rules.console.fields import FORMS
 from ssgovern.capabilities.rules.console.rows import follower_rows, written_rules
+from ssgovern.capabilities.rules.enforcement.followers import (
+    RuleFollower,
+)
 from ssgovern.capabilities.rules.language.parsing import as_written
-from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
+from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.errors import InvalidArgumentError
 

@@ -14,6 +14,10 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.values import Audience
 from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.enforcement.followers import (
+    followers_of,
+    unable_clients,
+)
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.sdk import following
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
@@ -260,7 +264,7 @@ def test_a_node_without_companions_is_followed(monkeypatch: pytest.MonkeyPatch) 
 
 def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client is named if it lacks a feature, or follows the service but no rules."""
-    monkeypatch.setattr(following, "KNOWN_FEATURES", ("route",))
+    monkeypatch.setattr(following, "REPORTED_BY_SDK", ("route",))
 
     async def body(_stage: Stage, connect: Connect, admin: ssgovern.Registry) -> None:
         async with (
@@ -271,16 +275,16 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
             feed = await followed(old)
             await asyncio.sleep(1.0)
             store = RuleStore(admin)
-            unable = await store.unable(check_text(route("mirror: {to: {v: 2}}")).document)
+            unable = await unable_clients(store, check_text(route("mirror: {to: {v: 2}}")).document)
             assert [(each.client.client_name, each.reason) for each in unable] == [
                 ("old", "it does not know mirror"),
                 ("plain", "it follows the service, but no rules"),
             ]
             checked = check_text(route("name: a"))
-            assert await store.unable(checked.document, lambda _service: False) == []
+            assert await unable_clients(store, checked.document, lambda _service: False) == []
             await store.publish(checked)
             await store.wait_applied(checked.name, 5.0)
-            assert [each.versions for each in await store.followers("orders")] == [
+            assert [each.versions for each in await followers_of(store, "orders")] == [
                 {"orders.route": 1},
                 {},
             ]

@@ -222,7 +222,7 @@ def test_every_page_names_what_is_missing(stores: Stores) -> None:
     """A silent collector is named, and without any the page says what to run."""
     partial, none = Visitor(stores), Visitor(stores)
     partial.telemetry.absent = (MissingCollector(id="rack-7", reason="timed out"),)
-    none.telemetry.fails = UnavailableError(NO_COLLECTOR)
+    none.telemetry.fails = UnavailableError(NO_COLLECTOR, collectors="none")
     for path in (*COUNTED, *RECORDED):
         assert "data of rack-7 is missing" in partial.page(path)
         assert ".[telemetry]" in none.page(path)

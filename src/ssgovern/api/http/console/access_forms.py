@@ -21,6 +21,7 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.service.access import check_password, role_names
 from ssgovern.service.access_audit import NEW_PASSWORD, grants_text
 from ssgovern.service.audit import Changed
+from ssgovern.service.roles import role_named
 
 Form = Mapping[str, Sequence[str]]
 """Submitted values by field name. A field may have several values."""
@@ -74,7 +75,7 @@ class FormValues(NamedTuple):
 
 def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValues:
     """Return a form's content. Raises NotFoundError for an unknown form, user or role."""
-    user, role = state.users.get(name), state.role(name)
+    user, role = state.users.get(name), role_named(state, name)
     is_new = kind in ("users", "tokens", "roles") and not name and action == "add"
     if not (
         is_new

@@ -18,9 +18,9 @@ from ssgovern.client.operating.access import TokenUses
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.observed import SessionPage
 from ssgovern.client.operating.subscribers import ServiceSubscribers, Subscriber
-from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition
+from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 _BEHIND_S = 2.5

@@ -68,7 +68,7 @@ from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.capability import as_component
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registering.registrar import InstanceRef
-from ssgovern.controller.access import ACTIONS, BUILT_IN, EMPTY_ACCESS, SIGNED_ON, AccessState
+from ssgovern.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -80,6 +80,7 @@ from ssgovern.model import SHARDS, Reach, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access, Principal
 from ssgovern.service.audit import Changed
+from ssgovern.service.roles import ACTIONS, BUILT_IN
 from ssgovern.version import __version__
 
 log = logging.getLogger("ssgovern.http")

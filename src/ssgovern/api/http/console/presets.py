@@ -9,7 +9,8 @@ import hashlib
 import re
 
 from ssgovern import limits
-from ssgovern.controller.access import ACTIONS, ANY, Grant, Role
+from ssgovern.controller.access import ANY, Grant, Role
+from ssgovern.service.roles import ACTIONS
 
 _VIEWER = ("read", "config-read", "telemetry-read", "transactions-read")
 _PROGRAM = ("register", "telemetry-write", "transactions-begin", "transactions-serve")

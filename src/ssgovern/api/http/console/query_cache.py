@@ -264,7 +264,7 @@ class QueryCache:
                         cached.answer = error
                     cached.answered_s = loop.time()
         except TimeoutError:
-            return UnavailableError(STILL_WAITING)
+            return UnavailableError(STILL_WAITING, query="running")
         # The cast is safe, because all queries with the same key have the same result type.
         return cast("T | SsGovernError", cached.answer)
 

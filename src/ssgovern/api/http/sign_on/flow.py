@@ -29,6 +29,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.runtime import Runtime
+from ssgovern.service.roles import role_named
 
 log = logging.getLogger("ssgovern.http")
 
@@ -125,7 +126,9 @@ class SignOn:
         name = people.name_in(claims, self.name_claim)
         user = people.user_for(access.state, claims, name, groups or (), self.roles_by_group)
         known = access.state.users.get(user.name)
-        if missing := {role for role, _ in self.roles_by_group if not access.state.role(role)}:
+        if missing := {
+            role for role, _ in self.roles_by_group if not role_named(access.state, role)
+        }:
             log.warning("sso.roles names roles that do not exist: %s", ", ".join(sorted(missing)))
         # Lost roles are stored too, which ends the rights of the person's tokens.
         if user != known and (user.roles or known):

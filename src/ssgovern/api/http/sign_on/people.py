@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from ssgovern import limits
 from ssgovern.controller.access import ANY, SIGNED_ON, AccessState, User
 from ssgovern.errors import PermissionDeniedError
+from ssgovern.service.roles import role_named
 
 Claims = Mapping[str, object]
 _GROUPS_SHOWN = 20
@@ -85,7 +86,7 @@ def user_for(
         )
     given = {role for role, group in roles_by_group if group == ANY or group in groups}
     # A misspelt or removed role must not keep the person from gaining or losing the other roles.
-    roles = {role for role in given if state.role(role)}
+    roles = {role for role in given if role_named(state, role)}
     return User(known.name if known else name, mark, tuple(sorted(roles)))
 
 

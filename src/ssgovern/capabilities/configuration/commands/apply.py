@@ -22,6 +22,9 @@ from ssgovern.capabilities.configuration.commands.text import (
     read_text,
 )
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
+from ssgovern.capabilities.configuration.commands.warnings import (
+    strict_options,
+)
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.drafts import about_item
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -132,6 +135,7 @@ def wanted_of(files: Mapping[str, str], secrets: Sequence[str] = ()) -> dict[str
     metavar="SECONDS",
     help="Wait this long per item for subscribers to apply it; exit code 1 on timeout.",
 )
+@strict_options
 @encoding_option
 @client_command
 async def apply(
@@ -143,6 +147,8 @@ async def apply(
     secrets: tuple[str, ...],
     comment: str,
     wait_s: float | None,
+    strict: bool,
+    accept: tuple[str, ...],
     encoding: str,
 ) -> int:
     """Synchronize a group's items with the files in DIR, for example from CI."""
@@ -161,7 +167,13 @@ async def apply(
                 except InvalidArgumentError as error:
                     raise about_item(name, error) from None
         sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
-        await sync.make(group, wanted_of(files, secrets), prune=prune, release=release)
+        await sync.make(
+            group,
+            wanted_of(files, secrets),
+            prune=prune,
+            release=release,
+            accepted=accept if strict else None,
+        )
         code = sync.report()
         if dry_run or wait_s is None:
             return code

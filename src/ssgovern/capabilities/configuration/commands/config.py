@@ -14,16 +14,15 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.capabilities.configuration.commands.apply import apply
-from ssgovern.capabilities.configuration.commands.dubbo import warn_of_dubbo_item
 from ssgovern.capabilities.configuration.commands.keys import new_key, rotate_key
 from ssgovern.capabilities.configuration.commands.listing import list_items
 from ssgovern.capabilities.configuration.commands.output import (
     describe,
     document,
+    print_dry_run,
     print_published,
     published_at,
     warn_of_nacos_names,
-    warn_of_unselected_nacos_clients,
 )
 from ssgovern.capabilities.configuration.commands.proposals import approve, proposals, refuse
 from ssgovern.capabilities.configuration.commands.purge import purge
@@ -39,7 +38,14 @@ from ssgovern.capabilities.configuration.commands.text import (
 )
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
+from ssgovern.capabilities.configuration.commands.warnings import (
+    check_strictly,
+    print_review,
+    strict_options,
+)
+from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.drafts import about_item
+from ssgovern.capabilities.configuration.sdk.review import reviewed
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import ConnectionReport, connected
@@ -199,6 +205,10 @@ def audience_of(
     help="Wait until every subscriber has applied it; exit code 1 on timeout.",
 )
 @click.option("--force", is_flag=True, help="Publish a schema even if its item does not match it.")
+@click.option(
+    "--dry-run", is_flag=True, help="Check it and show the warnings, but publish nothing."
+)
+@strict_options
 @encoding_option
 @client_command
 async def publish(
@@ -218,6 +228,9 @@ async def publish(
     percent: int | None,
     wait_s: float | None,
     force: bool,
+    dry_run: bool,
+    strict: bool,
+    accept: tuple[str, ...],
     encoding: str,
 ) -> int:
     """Publish FILE as a new version; `-` reads standard input.
@@ -233,10 +246,19 @@ async def publish(
     text = read_text(file, encoding)
     async with connected(target) as registry:
         before = await _present(registry, target, name)
-        if before is not None and any(":" in each for each in names):
-            found = await registry.configuration.followers(name, group=target.group_name)
-            warn_of_unselected_nacos_clients(names, found.subscribers)
+        group, audience = target.group_name, audience_of(names, zones, audience_labels, percent)
         try:
+            if strict or dry_run:
+                items, asked = registry.configuration, reviewed(group, name, text.encode())
+                await items.check(name, text, group=group, type=type_, secret=secret, force=force)
+                asked.version.secret = bool(secret)
+                if audience is not None:
+                    asked.version.audience.CopyFrom(audience_to_wire(audience))
+                warnings = await items.review_versions([asked])
+                check_strictly(warnings if strict else (), accept)
+                if dry_run:
+                    print_dry_run(target, name, warnings)
+                    return EXIT_OK
             version = await registry.configuration.publish(
                 name,
                 text,
@@ -246,15 +268,13 @@ async def publish(
                 description=description,
                 labels=labels if labels or no_labels else None,
                 if_version=if_version,
-                audience=audience_of(names, zones, audience_labels, percent),
+                audience=audience,
                 force=force,
                 secret=secret,
             )
         except InvalidArgumentError as error:
             raise about_item(name, error) from None
         print_published(target, name, version, before)
-        if not version.secret:
-            warn_of_dubbo_item(target.group_name, name, text)
         if version.secret and version.version and before is not None and not before.secret:
             click.echo("Earlier versions are in clear: see `ss-govern config purge`.", err=True)
             click.echo(
@@ -399,8 +419,6 @@ async def edit(target: Target, name: str, comment: str) -> int:
             click.echo(f"Nothing was published; your text is in {kept}", err=True)
             raise
     print_published(target, name, version, before)
-    if not version.secret:
-        warn_of_dubbo_item(target.group_name, name, new)
     return EXIT_OK
 
 
@@ -486,6 +504,7 @@ async def delete(target: Target, name: str, comment: str) -> int:
     if target.json or not version.version:
         print_published(target, name, version, None)
     else:
+        print_review(version.warnings)
         click.echo(f"deleted {visible(name)}; `ss-govern config history` shows its versions")
     return EXIT_OK
 

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 import click
 
+from ssgovern.capabilities.configuration.commands.warnings import (
+    print_review,
+)
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
-from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigItem, ConfigVersion
+from ssgovern.capabilities.configuration.sdk.values import (
+    Audience,
+    ChangeWarning,
+    ConfigItem,
+    ConfigVersion,
+)
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
 
@@ -26,25 +33,13 @@ def warn_of_nacos_names(target: Target) -> None:
         )
 
 
-def warn_of_unselected_nacos_clients(names: Sequence[str], followers: Iterable[Subscriber]) -> None:
-    """Warn if a trial names a Nacos client's host together with a port, which selects nothing."""
-    hosts = {each.address for each in followers if each.port == "nacos"} - set(names)
-    for name in names:
-        if (host := name.rpartition(":")[0].strip("[]")) in hosts:
-            click.echo(
-                f"warning: --to {name} selects no Nacos client, because they report no port."
-                f" To select those on that machine, use --to {host}",
-                err=True,
-            )
-
-
 def print_published(
     target: Target, name: str, version: ConfigVersion, before: ConfigVersion | None
 ) -> None:
     """Print the result of a publication."""
-    warn_of_nacos_names(target)
+    print_review(version.warnings)
     if target.json:
-        print_json(document(name, version))
+        print_json(document(name, version) | {"review": [e._asdict() for e in version.warnings]})
     elif not version.version:
         click.echo(
             f"proposed {visible(name)}: somebody else has to approve it, with"
@@ -55,6 +50,15 @@ def print_published(
     else:
         to = f" to {audience_text(version.audience)}" if version.audience is not None else ""
         click.echo(f"published {visible(name)} version {version.version}{to}")
+
+
+def print_dry_run(target: Target, name: str, warnings: Sequence[ChangeWarning]) -> None:
+    """Print the result of checking a valid version."""
+    print_review(warnings)
+    if target.json:
+        print_json({"name": name, "review": [each._asdict() for each in warnings]})
+    else:
+        click.echo(f"would publish {visible(name)}")
 
 
 def _place(target: Target) -> str:

@@ -7,6 +7,9 @@ from pathlib import Path
 import click
 
 from ssgovern.capabilities.configuration.commands.text import encoding_option, read_text
+from ssgovern.capabilities.configuration.commands.warnings import (
+    print_review,
+)
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
@@ -59,6 +62,8 @@ async def release(
             found = await configuration.release(name, contents, group=group, comment=comment)
         else:
             found = await configuration.released(name, group=group)
+        if roll_back or contents:
+            print_review(await configuration.review_release(found, group=group))
     show_release(target, found, published=bool(roll_back or contents))
     return EXIT_OK
 

@@ -8,18 +8,23 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 import click
 
-from ssgovern.capabilities.configuration.commands.dubbo import warn_of_dubbo_item
 from ssgovern.capabilities.configuration.commands.output import print_published
 from ssgovern.capabilities.configuration.commands.text import note_if_binary, show_difference
+from ssgovern.capabilities.configuration.commands.warnings import (
+    check_strictly,
+    print_review,
+)
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.configuration.sdk.review import reviewed
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
@@ -130,6 +135,10 @@ def changes(
         yield PlannedChange(name, wanted.get(name), present.get(name), force)
 
 
+async def _to_review(group: str, change: PlannedChange) -> pb.ReviewedItem:
+    return reviewed(group, change.name, await change.wanted.read() if change.wanted else None)
+
+
 class ItemSync:
     """Shows and applies the changes to groups of one namespace."""
 
@@ -156,6 +165,7 @@ class ItemSync:
         self.proposed: dict[tuple[str, str], int] = {}
         """Proposal numbers of the changes that need approval, by (group, item)."""
         self._refused = 0
+        self._warnings: list[ChangeWarning] = []
 
     async def make(
         self,
@@ -164,35 +174,44 @@ class ItemSync:
         *,
         prune: bool = False,
         release: str | None = None,
+        accepted: Sequence[str] | None = None,
     ) -> None:
-        """Bring a group's items to the desired state, one by one or as one release."""
+        """Bring a group's items to the desired state, one by one or as one release.
+
+        If `accepted` is given, a warning with any other code ends the command beforehand.
+        """
         released: dict[str, ToRelease] = {}
         items = await self._configuration.items(group=group)
         present = {each.name: each.version for each in items}
         found = list(changes(wanted, present, prune=prune))
         self._looked_at += len(wanted) + sum(each.wanted is None for each in found)
         names = {each.name for each in found}
+        if self._dry_run or accepted is not None:
+            asked = [await _to_review(group, each) for each in found if not each.is_secret]
+            warnings = await self._configuration.review_versions(asked)
+            check_strictly(() if accepted is None else warnings, accepted or ())
+            self._warnings += warnings if self._dry_run else ()
         for change in found:
             content = None if change.wanted is None else await change.wanted.read()
             if not self._target.json:
                 await self._show(group, change, content)
-            if content is not None and not change.is_secret:
-                warn_of_dubbo_item(group, change.name, content)
             if release and not self._dry_run:
                 released[change.name] = self._to_release(change, content)
             elif not self._dry_run:
                 made = await self._publish(group, change, content)
                 self._count(change, made.version)
+                self._warnings += made.warnings
                 if not made.version:
                     self.proposed[group, change.name] = made.proposal
                     if not self._target.json:
-                        print_published(self._target, change.name, made, None)
+                        print_published(self._target, change.name, replace(made, warnings=()), None)
             elif content is not None and not names & {change.name + SCHEMA, SCHEMA}:
                 await self._check(group, change, content)
             self.done.append((group, change))
         if release and released:
             published = await self._configuration.release_versions(release, released, group=group)
             versions = {each.item: each.version for each in published.members}
+            self._warnings += await self._configuration.review_release(published, group=group)
             for change in found:
                 self._count(change, versions[change.name])
 
@@ -211,6 +230,7 @@ class ItemSync:
         `left_out` holds the (name, reason) of the inputs that the caller skipped, for the JSON.
         """
         unchanged = self._looked_at - (len(self.done) if self._dry_run else self._outcomes.total())
+        print_review(self._warnings)
         if self._target.json:
             documents = [
                 {
@@ -226,6 +246,7 @@ class ItemSync:
                     "changes": documents,
                     "applied": not self._dry_run,
                     "unchanged": unchanged,
+                    "review": [each._asdict() for each in self._warnings],
                     "left_out": [{"name": name, "reason": reason} for name, reason in left_out],
                 }
             )

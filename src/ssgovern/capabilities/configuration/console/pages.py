@@ -131,6 +131,10 @@ class ConfigPages:
         fault = renderer.fault(followers) if isinstance(followers, SsGovernError) else ""
         view.pieces["config-followers"] = renderer.piece("config_followers", followers, fault)
         found = await queries.versions()
+        warnings = (
+            () if isinstance(found, SsGovernError) else await queries.warnings(found.versions[0])
+        )
+        view.pieces["config-warnings"] = renderer.piece("config_warnings", warnings)
         if isinstance(found, SsGovernError):
             is_new = bool(waiting) and isinstance(found, NotFoundError)
             view.pieces["config-facts"] = (
@@ -247,8 +251,10 @@ class ConfigPages:
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
         seen, back = _fingerprint(wanted), _back(call)
         owner = re.split("[./]", key.service.removeprefix("@"))[0]
+        warnings = await self._stored(call).warnings(key, wanted)
         return html(
-            renderer.piece(
+            renderer.piece("config_warnings", warnings)
+            + renderer.piece(
                 "config_review", key, present, changed, is_same, began, seen, overtaken, back, owner
             )
         )

@@ -5,7 +5,7 @@ Invariant: all users share the cache, so each query checks the user's right befo
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -16,6 +16,9 @@ from ssgovern.capabilities.configuration.http import followers, items
 from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
 from ssgovern.capabilities.configuration.http.proposals import proposals_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.configuration.review.warnings import may_warn
+from ssgovern.capabilities.configuration.sdk.review import incomplete
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -51,7 +54,16 @@ class ItemQueries:
         self.key = key
         self._call = call
         self._fetch = call.queries.fetch
-        self._shared = stored.unrestricted()
+        self._own, self._shared = stored, stored.unrestricted()
+
+    async def warnings(self, newest: pb.ConfigVersion) -> Sequence[ChangeWarning]:
+        """Return the review of the newest version. Each user has their own."""
+        if not may_warn(self.key, newest):
+            return ()
+        ask = partial(self._own.warnings, self.key, pb.ConfigVersion(version=newest.version))
+        user = self._call.who and self._call.who.credential
+        warnings = await self._call.queries.briefly(("review", self.key, newest.version, user), ask)
+        return [incomplete(warnings.message)] if isinstance(warnings, SsGovernError) else warnings
 
     async def versions(self) -> items.History | SsGovernError:
         """Return the metadata of the newest versions."""

@@ -40,6 +40,7 @@ class ConfigRelease(Body):
 
     name: str
     items: list[ConfigMember]
+    review: list[ReviewWarning] = Field(default=[], description="only when it is published")
 
 
 class ConfigVersion(Body):
@@ -167,6 +168,14 @@ class ConfigProposals(Body):
     proposals: list[ConfigProposal]
 
 
+class ReviewWarning(Body):
+    """A likely mistake in a change that is valid."""
+
+    code: str = Field(description="a stable name, such as key-revived")
+    message: str
+    item: str
+
+
 class ConfigPublished(Body):
     """The result of a change to an item."""
 
@@ -177,6 +186,7 @@ class ConfigPublished(Body):
         description="number of the proposal that awaits approval; null if none is needed"
     )
     changed: bool = Field(description="false if no new version was created")
+    review: list[ReviewWarning] = Field(default=[])
     epoch: int
     revision: int
 

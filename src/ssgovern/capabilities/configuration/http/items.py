@@ -6,6 +6,7 @@ Invariant: content never enters the audit log, because it may hold a secret.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple, cast
 
 from ssgovern import limits
@@ -17,6 +18,7 @@ from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.items_for import NEWEST, READ_SECRET, ItemsFor
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey, valid_key
@@ -254,6 +256,10 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     )
     if (audience := _audience_of(body.audience)) is not None:
         version.audience.CopyFrom(audience)
+    if body.dry_run:
+        stored = ItemsFor.request(context, request.scope)
+        await stored.validate(key, version, secret=body.secret, force=body.force)
+        return Answer(_published(pb.PublishConfigResponse(), await stored.warnings(key, version)))
     return await _changed(context, request, key, version, secret=body.secret, force=body.force)
 
 
@@ -283,6 +289,19 @@ async def purge(context: ApiContext, request: ApiRequest) -> Answer:
     return Answer(bodies.ConfigPurged(purged=found.versions, oldest=found.oldest))
 
 
+def _published(
+    made: pb.PublishConfigResponse, warnings: Sequence[ChangeWarning]
+) -> bodies.ConfigPublished:
+    return bodies.ConfigPublished(
+        version=made.version.version,
+        proposal=None if made.version.version else made.version.proposal or None,
+        changed=made.version.version > 0 and not made.unchanged,
+        review=[bodies.ReviewWarning(**each._asdict()) for each in warnings],
+        epoch=made.epoch,
+        revision=made.revision,
+    )
+
+
 async def _changed(
     context: ApiContext,
     request: ApiRequest,
@@ -310,13 +329,7 @@ async def _changed(
             if not if_version:
                 missing = NotFoundError(f"there is no {key.service}", name=key.service)
                 raise RefusedError(missing, 412) from None
-    body = bodies.ConfigPublished(
-        version=found.version.version,
-        proposal=None if found.version.version else found.version.proposal,
-        changed=found.version.version > 0 and not found.unchanged,
-        epoch=found.epoch,
-        revision=found.revision,
-    )
+    body = _published(found, await stored.warnings(key, version, found))
     if version.deleted or body.proposal:
         return Answer(body)
     made = body.changed and (body.version == 1 or condition.version == 0)

@@ -119,6 +119,7 @@ class ConfigAsk(Ask):
     force: bool = Field(
         default=False, description="publish a schema even if its item does not match it"
     )
+    dry_run: bool = Field(default=False, description="only check it, and return the warnings")
     secret: bool | None = Field(
         default=None,
         description="encrypt the content and show it only on request; default: unchanged",

@@ -34,7 +34,10 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
         if len(wanted) != len(body.items):
             raise InvalidArgumentError("an item is named twice", field="items")
         released = await stored.release(key, wanted)
-    return Answer(_body(released), status=201)
+    items = await stored.configuration(key.namespace)
+    warnings = await items.review_release(released, group=key.group)
+    review = [bodies.ReviewWarning(**each._asdict()) for each in warnings]
+    return Answer(_body(released).model_copy(update={"review": review}), status=201)
 
 
 def _wanted(item: parameters.ConfigReleaseItem, comment: str) -> ToRelease:

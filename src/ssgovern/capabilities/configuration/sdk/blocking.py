@@ -87,6 +87,8 @@ class Configuration(Wrapper[AsyncConfiguration]):
 
     publish = waits(AsyncConfiguration.publish)
     check = waits(AsyncConfiguration.check)
+    review = waits(AsyncConfiguration.review)
+    review_release = waits(AsyncConfiguration.review_release)
     delete = waits(AsyncConfiguration.delete)
     restore = waits(AsyncConfiguration.restore)
     purge = waits(AsyncConfiguration.purge)

@@ -6,13 +6,16 @@ A program follows its own configuration with `Config`.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar, cast, overload
 
+from ssgovern.capabilities.configuration.limits import CONFIG_REVIEW_MS, CONFIG_REVIEW_MS_MAX
 from ssgovern.capabilities.configuration.sdk.approving import Approving
 from ssgovern.capabilities.configuration.sdk.atomicity import ItemState
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.config import Config
+from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.sdk.documents import (
     audience_to_wire,
     version_from_wire,
@@ -23,9 +26,12 @@ from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers, scoped_
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
 from ssgovern.capabilities.configuration.sdk.reading import Reader
 from ssgovern.capabilities.configuration.sdk.releases import ReleaseCalls
+from ssgovern.capabilities.configuration.sdk.review import as_published, ask_review, reviewed
 from ssgovern.capabilities.configuration.sdk.values import (
     Audience,
+    ChangeWarning,
     ConfigItem,
+    ConfigRelease,
     ConfigVersion,
 )
 from ssgovern.client import arguments
@@ -397,6 +403,26 @@ class Configuration(Approving, ReleaseCalls):
             "read", request, pb.ReadConfigResponse, key=key, repeatable=True, timeout=timeout
         )
 
+    async def review(
+        self, name: str, content: str | bytes, *, group: str = DEFAULT_GROUP
+    ) -> tuple[ChangeWarning, ...]:
+        """Return the `warnings` that publishing this content would give, without publishing it."""
+        return await self.review_versions([reviewed(group, name, bytes_of(content))])
+
+    async def review_release(
+        self, release: ConfigRelease, *, group: str = DEFAULT_GROUP
+    ) -> tuple[ChangeWarning, ...]:
+        """Return the warnings about the changes that a release has made."""
+        changed = (each for each in release.members if each.version != each.before)
+        return await self.review_versions(reviewed(group, e.item, e.version) for e in changed)
+
+    async def review_versions(
+        self, items: Iterable[pb.ReviewedItem], *, is_published: bool = False
+    ) -> tuple[ChangeWarning, ...]:
+        """Return the warnings about changes that are given as protobuf messages."""
+        patience_ms = CONFIG_REVIEW_MS if is_published else CONFIG_REVIEW_MS_MAX
+        return await ask_review(self._client, items, patience_ms)
+
     async def publish_version(
         self,
         name: str,
@@ -409,10 +435,13 @@ class Configuration(Approving, ReleaseCalls):
         """Publish a version that is given as a protobuf message.
 
         A node that publishes on a user's behalf names that user in the version's `author` field.
-        The item keeps its description and labels unless the version has its own.
+        The item keeps its description and labels unless the version has its own. For the
+        warnings, call `review_versions`.
         """
         version.keep.description, version.keep.labels = not version.description, not version.labels
-        return await self._publish(name, group, version, if_version, None, force=force)
+        return await self._publish(
+            name, group, version, if_version, None, force=force, is_reviewed=False
+        )
 
     async def _publish(
         self,
@@ -424,6 +453,7 @@ class Configuration(Approving, ReleaseCalls):
         *,
         secret: bool | None = None,
         force: bool = False,
+        is_reviewed: bool = True,
     ) -> ConfigVersion:
         key = self._client.key(name, group)
         request = pb.PublishConfigRequest(
@@ -443,7 +473,11 @@ class Configuration(Approving, ReleaseCalls):
             timeout=timeout,
         )
         self._client.note_written(key, response.epoch, response.revision)
-        return version_from_wire(response.version)
+        made = version_from_wire(response.version)
+        if not (response.may_warn and is_reviewed):
+            return made
+        asked = [as_published(request, response)]
+        return replace(made, warnings=await self.review_versions(asked, is_published=True))
 
 
 class ConfigCalls(RegistryBase):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from ssgovern.errors import NotFoundError
 from ssgovern.model import LogPosition
@@ -47,6 +48,15 @@ class ConfigRelease:
     members: tuple[ConfigMember, ...]
 
 
+class ChangeWarning(NamedTuple):
+    """A likely mistake in a change that is valid."""
+
+    code: str
+    """A stable name for programs, such as `key-revived`."""
+    message: str
+    item: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class ConfigVersion:
     """One immutable version of a configuration item.
@@ -87,6 +97,8 @@ class ConfigVersion:
     """For a rule document, the revision that the service's instance list had when this version was
     published.
     """
+    warnings: tuple[ChangeWarning, ...] = field(default=(), repr=False, compare=False)
+    """The likely mistakes in a change. Only the call that made the change returns them."""
 
     @property
     def text(self) -> str:

@@ -19,8 +19,8 @@ from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.envoy.trust import write_trust
+from ssgovern.capabilities.rules.enforcers.reports import reported_by
 from ssgovern.capabilities.rules.language import roles
-from ssgovern.capabilities.rules.language.proxies import reported_by
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.client.registry import Registry
 from ssgovern.model import ServiceKey

@@ -24,8 +24,8 @@ from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory, held_in_turn
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.envoy.trust import write_trust
+from ssgovern.capabilities.rules.enforcers.reports import reported_by
 from ssgovern.capabilities.rules.language.items import check_service
-from ssgovern.capabilities.rules.language.proxies import reported_by
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command, pairs

@@ -1,7 +1,7 @@
 """Compiles the rules and instances of one service at a time into what one proxy needs.
 
 Pure. The cost depends on that service alone. The only state is which filter holds which limit.
-Rules that the proxy's kind cannot obey are named by `proxies.gaps_of`; what else is left out is
+Rules that the proxy's kind cannot obey are named by `reports.gaps_of`; what else is left out is
 named in `CompiledService.faults`.
 """
 
@@ -48,8 +48,8 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.compiling.proxyless import fault_filter, grpc_listener, grpc_routes
 from ssgovern.capabilities.proxy.compiling.routes import EnvoyRoutes, RouteList, entrances_at
+from ssgovern.capabilities.rules.enforcers.reports import gaps_of
 from ssgovern.capabilities.rules.language.model import Rule, RuleSet
-from ssgovern.capabilities.rules.language.proxies import gaps_of
 from ssgovern.capabilities.rules.limits import RULE_DOCUMENT_BYTES_MAX
 from ssgovern.capabilities.rules.sdk.context import CallerIdentity, write_labels
 from ssgovern.capabilities.rules.sdk.plans import labels_read_by_callee

@@ -29,8 +29,8 @@ from ssgovern.capabilities.proxy.compiling.model import (
     extension,
 )
 from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
+from ssgovern.capabilities.rules.enforcers.envoy import ENVOY_STATUSES
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate, Rule
-from ssgovern.capabilities.rules.language.proxies import ENVOY_STATUSES
 from ssgovern.capabilities.rules.limits import LIMIT_KEYS_MAX
 
 Stage = Literal["keyed", "plain", "shared"]

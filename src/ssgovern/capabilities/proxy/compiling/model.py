@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from ssgovern.capabilities.rules.enforcers.reports import ProxyKind
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.language.proxies import ProxyKind
 from ssgovern.model import Instance
 
 Resource = dict[str, Any]

@@ -27,7 +27,7 @@ from ssgovern.capabilities.telemetry.answers import NamedCalls
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 
@@ -159,7 +159,7 @@ async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figur
     )
     if not isinstance(found, SsGovernError):
         return found
-    if found.message == NO_COLLECTOR:
+    if lacks_collector(found):
         return Figures(address, fault=call.renderer.say("gateway_no_collector"))
     return Figures(address, fault=call.renderer.fault(found))
 

@@ -8,16 +8,22 @@ follow these, for the requests that they leave out.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import fields
 
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, header_option
 from ssgovern.capabilities.proxy.compiling.model import DISABLED, CompiledService, Resource, digest
 from ssgovern.capabilities.proxy.entries.admitting import SCRIPT
 from ssgovern.capabilities.rules.language import entries as meaning
-from ssgovern.capabilities.rules.language.model import EntryRule, HeaderEdits
+from ssgovern.capabilities.rules.language.model import EntryRule
 from ssgovern.capabilities.rules.sdk.context import XID_HEADERS
 
 ROUTES_MAX = 128
 """In one table. Envoy tries routes one by one, so more would slow down all later entries."""
+_PLAIN_FIELDS = {
+    *("name", "note", "on", "until_s", "order", "match", "document", "position", "hosts"),
+    *("forward", "strip", "response_headers", "cors", "compress", "sticky"),
+}
+"""An entry that sets any other field takes the script."""
 _UNCHANGED_HEADERS = {":method", "accept", *XID_HEADERS}
 _ROUTE_FIELDS = {"match", "route", "stat_prefix", "request_headers_to_add"}
 _ACTION_FIELDS = {"cluster", "timeout", "retry_policy"}
@@ -64,9 +70,8 @@ def direct_routes(
 
 
 def _is_plain(entry: EntryRule) -> bool:
-    needs_script = entry.rewrite or entry.rewrites_back or entry.body_bytes_max
-    is_guarded = meaning.is_barrier(entry) or entry.https_only or entry.odd_paths
-    return not (needs_script or is_guarded) and entry.request_headers == HeaderEdits()
+    others = (each for each in fields(entry) if each.name not in _PLAIN_FIELDS)
+    return all(getattr(entry, each.name) == each.default for each in others)
 
 
 def _is_blind_to_script(route: Resource) -> bool:

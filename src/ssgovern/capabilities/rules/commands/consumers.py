@@ -9,7 +9,7 @@ from typing import ParamSpec, TypeVar
 
 import click
 
-from ssgovern.capabilities.rules.commands.changing import change_options
+from ssgovern.capabilities.rules.commands.results import change_options
 from ssgovern.capabilities.rules.consumers import (
     KEY_BYTES,
     ConsumerEdit,

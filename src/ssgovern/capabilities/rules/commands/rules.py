@@ -11,23 +11,34 @@ from importlib import import_module
 import click
 
 from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
+from ssgovern.capabilities.configuration.commands.warnings import (
+    check_strictly,
+    strict_options,
+)
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.checking.doubts import doubts_of
-from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.checking.source import split_documents
-from ssgovern.capabilities.rules.commands import changing
-from ssgovern.capabilities.rules.commands.advice import unknown_service
+from ssgovern.capabilities.rules.checking.warnings import (
+    near_services,
+    of_document,
+    of_documents,
+    unknown_service,
+)
+from ssgovern.capabilities.rules.commands import apply, edits
 from ssgovern.capabilities.rules.commands.files import read_documents, read_text
 from ssgovern.capabilities.rules.commands.statuses import print_statuses
+from ssgovern.capabilities.rules.enforcement.followers import (
+    followers_of,
+)
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
+from ssgovern.capabilities.rules.enforcers.reports import gaps_in
 from ssgovern.capabilities.rules.explaining import Explanation, explain, request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry, explain_forwarding
 from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.java.checking import java_notes, left_out
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.proxies import gaps_in
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.cli.authors import shown_authors
@@ -35,7 +46,13 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
-from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.client.registry import Registry
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    PermissionDeniedError,
+    SsGovernError,
+)
 from ssgovern.model import Instance
 
 _EXAMPLES = """\b
@@ -63,28 +80,40 @@ def rules() -> None:
     """Check, publish and explain lanes, routes, time-outs, limits, breakers and switches."""
 
 
-for each_command in (changing.apply, changing.delete, changing.diff, changing.restore):
+for each_command in (apply.apply, edits.delete, apply.diff, edits.restore):
     rules.add_command(each_command)
 
 
 @rules.command()
-@changing.paths_argument
+@apply.paths_argument
 @click.option(
     "--java", is_flag=True, help="List what Java cannot obey, and which items it must read."
 )
 @click.option("--proxy", is_flag=True, help="List what Envoy, or gRPC with xDS, cannot obey.")
+@strict_options
 @_json_option
-def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int:
+def check(
+    paths: tuple[str, ...],
+    java: bool,
+    proxy: bool,
+    strict: bool,
+    accept: tuple[str, ...],
+    as_json: bool,
+) -> int:
     """Check files and folders of rules, without a server."""
     found = read_documents(paths)
     unshown = left_out((each.checked.document for each in found.values()), time.time())
     resources = java_notes((each.checked.document for each in found.values()), time.time())
     gaps = list(gaps_in(each.checked.document for each in found.values()))
     documents = [each.checked.document for each in found.values()]
-    notes = {each.title: list(doubts_of(each, time.time())) for each in documents}
-    for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
-        for entry, warning in exposures(rules_for(gateway, documents, time.time()).entries):
-            notes[entry.document].append(warning)
+    warnings = [
+        ChangeWarning(code, message, name.item)
+        for name, local in found.items()
+        for code, message in of_document(local.checked.document, time.time())
+    ]
+    warnings += of_documents(documents, (), time.time())
+    check_strictly(warnings if strict else (), accept)
+    notes = {name.title: [e.message for e in warnings if e.item == name.item] for name in found}
     if as_json:
         rows = [
             {
@@ -103,6 +132,7 @@ def check(paths: tuple[str, ...], java: bool, proxy: bool, as_json: bool) -> int
         print_json(
             {
                 "documents": rows,
+                "review": [each._asdict() for each in warnings],
                 "not_shown_to_java": for_java,
                 "java_notes": resources,
                 "not_obeyed_by_proxies": for_proxies,
@@ -233,7 +263,7 @@ async def followers(target: Target, service: str) -> int:
     """
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name)
-        found = await store.followers(service)
+        found = await followers_of(store, service)
         statuses = await RuleSurvey(store, time.time()).of_service(service)
     if target.json:
         rows = [
@@ -361,7 +391,7 @@ async def explain_call(
             store = RuleStore(registry, target.group_name)
             found = await store.explain(service, request, time.time(), instead=local)
             statuses = await RuleSurvey(store, time.time()).of_explained(service, found, local)
-            if warning := await unknown_service(registry, target.group_name, service):
+            if warning := await _why_unknown(registry, target.group_name, service):
                 click.echo(f"warning: {visible(warning)}", err=True)
     if target.json:
         steps, documents = [e._asdict() for e in found.steps], [e.document() for e in statuses]
@@ -519,3 +549,14 @@ def _warn_of_lost(text: str) -> None:
     for each in left_out(documents, time.time()):
         if each.library == "Sentinel":
             click.echo(f"warning: {visible(str(each))}", err=True)
+
+
+async def _why_unknown(registry: Registry, group: str, service: str) -> str:
+    """Return a warning if a name has no instances and looks like no outside host, or else ""."""
+    if service == EVERY_SERVICE or await registry.get(service, group=group):
+        return ""
+    try:
+        near = near_services(service, group, [each.key for each in await registry.services()])
+    except PermissionDeniedError:
+        near = []
+    return "" if "." in service and not near else unknown_service(service, near)

@@ -23,7 +23,7 @@ from ssgovern.api.http.request import WANTED, note_changed
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.items_for import PUBLISH
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, form_view, forms, placing
@@ -68,7 +68,7 @@ class RuleReview(NamedTuple):
     compared: Diff | None = None
     error: InvalidArgumentError | LimitExceededError | RevisionConflictError | None = None
     unenforced: tuple[RuleStatus, ...] = ()
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[ChangeWarning, ...] = ()
     sentence: str = ""
     """What the rule of a form will do."""
     is_limit_at_callee: bool = False
@@ -188,9 +188,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
         await store.try_publish(checked)
         statuses = await queries.survey(store, as_user=True).of_documents([checked.document])
         found = found._replace(unenforced=tuple(each for each in statuses if each.is_faulty))
-        now_s = site.backend.runtime.wall_ms() / 1000.0
-        warnings = await store.warnings(checked.document, now_s, queries.may_read)
-        found = found._replace(warnings=tuple(warnings))
+        found = found._replace(warnings=await store.review({checked.name: checked}))
     except (InvalidArgumentError, LimitExceededError, RevisionConflictError) as error:
         found = found._replace(error=error)
     if is_form and isinstance(found.error, InvalidArgumentError):

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.rules.language.alarm_conditions import METRICS, METRICS_ON, STATS
+from ssgovern.capabilities.rules.language.alarm_conditions import STATS
+from ssgovern.capabilities.rules.language.fields import declared_fields, field_at
 from ssgovern.capabilities.rules.language.values import DataPath
 
 FieldType = Literal[
@@ -14,7 +15,7 @@ FieldType = Literal[
 
 
 class RuleField(NamedTuple):
-    """One field of a rule's form. Its label and help are in `field_texts.py`."""
+    """One field of a rule's form. Its label, help and choices are those of its declaration."""
 
     name: str
     path: DataPath
@@ -63,7 +64,7 @@ _FALLBACK = RuleField("fallback", ("fallback",))
 _STATUS = RuleField("status", ("answer", "status"), example="503")
 _JSON = RuleField("json", ("answer", "json"), "json", '{"items": []}')
 
-FORMS: Mapping[str, tuple[RuleField, ...]] = {
+_LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
     "route": (
         RuleField("version", ("to",), "split", existing="versions"),
         RuleField("percent", ("split",), "split", "100"),
@@ -73,7 +74,7 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         *_group(
             "routing",
             STICKY,
-            RuleField("missing", ("otherwise",), "choice", "any", ("any", "fail")),
+            RuleField("missing", ("otherwise",), "choice", "any"),
         ),
         *_ABOUT,
     ),
@@ -91,13 +92,7 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         ),
         *_group(
             "balancing",
-            RuleField(
-                "strategy",
-                ("balance", "by"),
-                "choice",
-                "least-loaded",
-                ("least-loaded", "weighted-random", "round-robin", "hash"),
-            ),
+            RuleField("strategy", ("balance", "by"), "choice", "least-loaded"),
             RuleField("key", ("balance", "key"), choices=_KEYS, only="strategy:hash"),
             RuleField("warmup", ("balance", "warmup"), example="0s"),
         ),
@@ -107,7 +102,7 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("rate", ("rate",), example="100/s"),
         _PATH,
         RuleField("by", ("by",), "list", "", (*_KEYS, "header:ssg-consumer", "ip", "caller")),
-        RuleField("at", ("at",), "choice", "callee", ("callee", "caller", "gateway")),
+        RuleField("at", ("at",), "choice", "callee"),
         RuleField("shared", ("shared",), "flag", "false"),
         *_group("requests", _METHOD, _HEADERS, _CALLER, _RPC),
         *_group(
@@ -119,7 +114,7 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         *_ABOUT,
     ),
     "breaker": (
-        RuleField("opens", ("level",), "choice", "instance", ("instance", "method", "service")),
+        RuleField("opens", ("level",), "choice", "instance"),
         RuleField("ratio", ("open-when", "ratio"), example="50%"),
         RuleField("pause", ("open-for",), example="5s"),
         *_REQUESTS,
@@ -150,14 +145,14 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         *_group(
             "members",
             RuleField("members", ("members",), "pairs", "version=v2"),
-            RuleField("otherwise", ("otherwise",), "choice", "baseline", ("baseline", "fail")),
+            RuleField("otherwise", ("otherwise",), "choice", "baseline"),
             STICKY._replace(path=("enter", 0, "sticky")),
         ),
         *_group("about", _NOTE, _UNTIL, _ON),
     ),
     "alarm": (
         _NAME._replace(required=True),
-        RuleField("metric", ("when", "metric"), "choice", "", tuple(METRICS)),
+        RuleField("metric", ("when", "metric"), "choice", ""),
         RuleField("own", ("when", "name"), example="orders.placed", only=_OWN_METRIC),
         RuleField("stat", ("when", "stat"), example="per-call, max, p99", only=_OWN_METRIC),
         RuleField("attribute", ("when", "where"), example="payment=card", only=_OWN_METRIC),
@@ -167,14 +162,14 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         *_group(
             "condition",
             RuleField("below", ("when", "below")),
-            RuleField("subject", ("when", "on"), "choice", "service", tuple(METRICS_ON)),
+            RuleField("subject", ("when", "on"), "choice", "service"),
             RuleField("only", ("when", "only"), "list", "/checkout"),
             RuleField("least", ("when", "of-at-least"), example="1"),
             RuleField("over", ("when", "over"), example="1m"),
         ),
         *_group(
             "messages",
-            RuleField("level", ("level",), "choice", "warning", ("info", "warning", "critical")),
+            RuleField("level", ("level",), "choice", "warning"),
             RuleField("remind", ("remind",), example="1h"),
             RuleField("hint", ("hint",)),
         ),
@@ -206,3 +201,25 @@ FORMS: Mapping[str, tuple[RuleField, ...]] = {
         *_ABOUT,
     ),
 }
+
+
+def _form_of(kind: str) -> tuple[RuleField, ...]:
+    """Complete a layout. A declared field with a single value is shown even if it has no place."""
+    form = [
+        e._replace(choices=field_at(kind, e.path).reader.words) if e.type == "choice" else e
+        for e in _LAYOUTS[kind]
+    ]
+    for name, field in declared_fields().items():
+        its_kind, *path = name.split(".")
+        if its_kind != kind or any(each.path == tuple(path) for each in form) or field.fields:
+            continue
+        outer = field_at(kind, (path[0],))
+        # A mirror needs its labels, which have no place in a line of text.
+        if not (field.reader.is_many or outer.reader.is_many or "to" in outer.fields):
+            form.append(
+                RuleField("-".join(path), tuple(path), choices=field.reader.words, group="more")
+            )
+    return tuple(form)
+
+
+FORMS = {kind: _form_of(kind) for kind in _LAYOUTS}

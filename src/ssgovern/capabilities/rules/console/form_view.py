@@ -93,8 +93,8 @@ async def _hosts(queries: RuleQueries) -> list[str]:
 
 
 def _text(renderer: Renderer, what: str, kind: str, field: RuleField) -> str:
-    keys = (f"rules_{what}_{kind}_{field.name}", f"rules_{what}_{field.name}")
-    return next((renderer.say(each) for each in keys if each in TEXTS), "")
+    key = f"rules_{what}_{kind}_{field.name}"
+    return renderer.say(key) if key in TEXTS else ""
 
 
 def _choice(renderer: Renderer, value: str) -> str:

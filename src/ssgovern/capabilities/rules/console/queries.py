@@ -19,13 +19,16 @@ from ssgovern.capabilities.configuration.console.queries import (
     waiting_in,
 )
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
+from ssgovern.capabilities.rules.enforcement.followers import (
+    RuleFollower,
+    followers_of,
+)
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import HANDLER_PATIENCE_S, RuleSurvey
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service, item_group
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.store import (
     ListedDocument,
-    RuleFollower,
     RuleStore,
     StoredDocument,
 )
@@ -179,7 +182,7 @@ class RuleQueries:
         """Return the service's clients with the versions that they use."""
 
         async def ask() -> list[RuleFollower]:
-            return await (await self._shared_store()).followers(self.key.service)
+            return await followers_of((await self._shared_store()), self.key.service)
 
         return await self._call.queries.fetch(("rules-followers", self.key), ask)
 

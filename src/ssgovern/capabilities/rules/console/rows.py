@@ -8,12 +8,15 @@ from typing import NamedTuple
 from ssgovern.capabilities.rules.checking.rewriting import rewritten
 from ssgovern.capabilities.rules.console import canaries, forms, sentences
 from ssgovern.capabilities.rules.console.fields import STICKY
-from ssgovern.capabilities.rules.language.features import features_of
+from ssgovern.capabilities.rules.enforcement.followers import (
+    RuleFollower,
+)
+from ssgovern.capabilities.rules.enforcers.reports import unobeyed
+from ssgovern.capabilities.rules.enforcers.sdk import features_of
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import KINDS, RouteRule, Rule, in_order
 from ssgovern.capabilities.rules.language.parsing import as_written
-from ssgovern.capabilities.rules.language.proxies import unobeyed
-from ssgovern.capabilities.rules.store import RuleFollower, StoredDocument
+from ssgovern.capabilities.rules.store import StoredDocument
 
 
 class RuleRow(NamedTuple):

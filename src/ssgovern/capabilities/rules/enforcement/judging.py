@@ -14,9 +14,14 @@ from ssgovern.capabilities.rules.enforcement import of_sentinel
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of, name_of
 from ssgovern.capabilities.rules.enforcement.of_ejection import unprotected
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVerdict, named
+from ssgovern.capabilities.rules.enforcers import reports
+from ssgovern.capabilities.rules.enforcers.dubbo import DUBBO
+from ssgovern.capabilities.rules.enforcers.sdk import SDK, features_of
+from ssgovern.capabilities.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
+from ssgovern.capabilities.rules.enforcers.support import Gap
 from ssgovern.capabilities.rules.java import dubbo
-from ssgovern.capabilities.rules.language import proxies, roles
-from ssgovern.capabilities.rules.language.features import features_of
+from ssgovern.capabilities.rules.language import roles
+from ssgovern.capabilities.rules.language.fields import used_fields
 from ssgovern.capabilities.rules.language.matching import compile_patterns
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
@@ -39,21 +44,6 @@ _NOTICEABLY_LATE_S = 3.0
 """A time-out below this is only partly enforced if it may end a call 1 s late."""
 _REST_CLIENTS = "RestTemplate/RestClient"
 """The starter's name for the clients whose time-outs only their request factory can set."""
-_PARTS = {
-    CallRule: ("timeout_s", "attempt_timeout_s", "retry", "balance", "connections"),
-    RouteRule: ("to", "split", "mirror", "fault"),
-}
-_IGNORED_PARTS = {
-    "timeouts": ("timeout_s", "attempt_timeout_s"),
-    "attempt-timeout": ("attempt_timeout_s",),
-    "retries": ("retry",),
-    "retry": ("retry",),
-    "pool": ("connections",),
-    "connections": ("connections",),
-    "mirror": ("mirror",),
-    "fault": ("fault",),
-}
-"""The parts of a rule that a gap leaves without any effect."""
 
 
 def verdicts_on(
@@ -120,7 +110,7 @@ def sentinel_items(rules: Sequence[Rule], evidence: ServiceEvidence) -> set[str]
 
 
 def _is_sdk(client: Subscriber) -> bool:
-    return "at-caller" not in client.features
+    return SDK in reports.enforcers_of(client.features)
 
 
 def _is_gateway(client: Subscriber) -> bool:
@@ -128,13 +118,13 @@ def _is_gateway(client: Subscriber) -> bool:
 
 
 def _is_poller(client: Subscriber) -> bool:
-    return proxies.POLLER in client.features
+    return STARTER in reports.enforcers_of(client.features)
 
 
 def _serves(client: Subscriber, evidence: ServiceEvidence) -> bool:
     """Whether a client says that it receives the service's requests."""
     is_stated = roles.place_in(client.roles, evidence.service) is not None
-    return is_stated or proxies.serving(evidence.service) in client.features
+    return is_stated or reports.serving(evidence.service) in client.features
 
 
 # --- one client that follows the rules -----------------------------------------------------
@@ -146,8 +136,8 @@ def _of_follower(
     [rule], name = alone.rules, name_of(client)
     if unknown := features_of(alone) - {*client.features}:
         return ProcessVerdict(name, "too-old", ", ".join(sorted(unknown)))
-    gaps = proxies.unobeyed(alone, client.features)
-    if gaps and _is_void(rule, gaps, client):
+    gaps = reports.unobeyed(alone, client.features)
+    if gaps and _is_void(rule, gaps):
         return _of_gaps(client, gaps, "setting-off", "unsupported")
     report = evidence.reports.get(alone.title, {}).get(client.session_id)
     if (version := evidence.versions.get(alone.title)) is not None:
@@ -157,42 +147,36 @@ def _of_follower(
         if report is None or report.version < version:
             return ProcessVerdict(name, "behind")
     if gaps:
-        untimed = proxies.values_of("no-timeouts", client.features)
+        untimed = reports.values_of("no-timeouts", client.features)
         needs_factory = _REST_CLIENTS in untimed and any(each.name == "timeouts" for each in gaps)
         cause = "request-factory" if needs_factory else "partly-supported"
         return _of_gaps(client, gaps, "setting-off-in-part", cause)
     if isinstance(rule, SwitchRule | BreakerRule) and rule.fallback and report is not None:
-        lacked = report.warning.removeprefix("lacks the fallback ").partition(" (has ")[0]
-        if rule.fallback in lacked.split(", "):
+        # An SDK warns about a document only if it lacks one of its fallbacks.
+        is_lacked = report.warning and roles.having(rule.fallback) not in client.roles
+        if is_lacked:
             return ProcessVerdict(name, "no-fallback", rule.fallback)
     is_short = isinstance(rule, CallRule) and 0 < (rule.timeout_s or 0) < _NOTICEABLY_LATE_S
     return ProcessVerdict(name, "late-timeout" * (is_short and roles.LATE_TIMEOUTS in client.roles))
 
 
-def _is_void(rule: Rule, gaps: Sequence[proxies.ProxyGap], client: Subscriber) -> bool:
+def _is_void(rule: Rule, gaps: Sequence[Gap]) -> bool:
     """Whether a client's gaps leave nothing of a rule."""
     if any(each.skips_rule for each in gaps):
         return True
-    names = [each.name for each in gaps]
     if isinstance(rule, BreakerRule):
-        return "in-a-row" in names and rule.open_when.ratio is None
-    if _is_poller(client):
-        # A gap that the program reports as closed remains only in some of its HTTP clients.
-        names = [
-            each
-            for each in names
-            if each not in proxies.CLOSABLE_GAPS or each not in client.features
-        ]
-    ignored = {part for each in names for part in _IGNORED_PARTS.get(each, ())}
-    used = {part for part in _PARTS.get(type(rule), ()) if getattr(rule, part)}
-    return bool(used) and used <= ignored
+        return any(each.name == "in-a-row" for each in gaps) and rule.open_when.ratio is None
+    # A call that fails with a code has still met its fault.
+    lost = [each for each in gaps if each.name != "answer"]
+    own = [path for path in used_fields(rule) if path.startswith(("call.", "route."))]
+    return bool(own) and all(any(each.covers(path) for each in lost) for path in own)
 
 
 def _of_gaps(
-    client: Subscriber, gaps: Sequence[proxies.ProxyGap], if_off: str, otherwise: str
+    client: Subscriber, gaps: Sequence[Gap], if_off: str, otherwise: str
 ) -> ProcessVerdict:
-    settings = proxies.values_of("off", client.features)
-    if settings and any(each.name in proxies.CLOSABLE_GAPS for each in gaps):
+    settings = reports.values_of("off", client.features)
+    if settings and any(each.name in CLOSABLE_GAPS for each in gaps):
         return ProcessVerdict(name_of(client), if_off, settings[0])
     return ProcessVerdict(name_of(client), otherwise, ", ".join(map(str, gaps)))
 
@@ -382,6 +366,9 @@ def _of_ungoverned_callers(
 def _of_dubbo(process: str, port: str, rule: Rule, evidence: ServiceEvidence) -> ProcessVerdict:
     if replacing := _replacing(rule, evidence):
         return ProcessVerdict(process, "dubbo-replaced", replacing)
+    if gaps := [each for each in DUBBO.gaps_in(rule) if each.name != "enter"]:
+        cause = "unsupported" if _is_void(rule, gaps) else "partly-supported"
+        return ProcessVerdict(process, cause, ", ".join(map(str, gaps)))
     # Consumers on the Nacos port do not register, so `old_consumers` cannot name the old ones.
     if port == "nacos" and isinstance(rule, RouteRule) and rule.split:
         return ProcessVerdict(process, "dubbo-release", "3.3")

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ssgovern.capabilities.rules.checking.doubts import labels_text
+from ssgovern.capabilities.rules.checking.warnings import labels_text
 from ssgovern.capabilities.rules.language.model import ALWAYS, BreakerRule, Labels, RuleSet
 from ssgovern.capabilities.rules.sdk.balancing import Upstream
 from ssgovern.capabilities.rules.sdk.plans import Destination

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVerdict
+from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
 from ssgovern.capabilities.rules.java import gateway, sentinel
 from ssgovern.capabilities.rules.language.model import LimitRule, Rule
 from ssgovern.client.operating.subscribers import Subscriber
@@ -30,6 +31,8 @@ class SentinelOffer(NamedTuple):
     """Why no item holds the rule."""
     unseen_path: str = ""
     """The rule's path, unless the application is known to have such a route."""
+    ignored: str = ""
+    """The fields that the translation leaves out."""
 
 
 def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
@@ -58,7 +61,8 @@ def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
             if each.id == rule.id and translation is not None:
                 suffixes[gateway.FLOWS] = route and f"a route with the id {route!r}"
             obstacles += [obstacle] * (each.id == rule.id)
-    return SentinelOffer(suffixes, next(filter(None, obstacles), ""), unseen)
+    ignored = ", ".join(map(str, SENTINEL.gaps_in(rule)))
+    return SentinelOffer(suffixes, next(filter(None, obstacles), ""), unseen, ignored)
 
 
 def items_for(application: str, offer: SentinelOffer) -> list[str]:
@@ -143,6 +147,8 @@ def _data_sources(
             needs_groups = suffix == gateway.FLOWS and not (needs or verdict.cause)
             if needs_groups and all(each.rejection for each in evidence.readers.get(groups) or ()):
                 verdict = ProcessVerdict("", "no-data-source", groups)
+            if offer.ignored and verdict.cause in ("", "sentinel-resource"):
+                verdict = ProcessVerdict("", "partly-supported", offer.ignored)
             if suffix == _FLOWS and offer.unseen_path and not verdict.cause:
                 verdict = ProcessVerdict("", "sentinel-path", offer.unseen_path)
             yield host_of(reader), verdict

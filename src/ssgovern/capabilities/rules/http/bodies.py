@@ -10,6 +10,7 @@ from ssgovern import limits
 from ssgovern.api.http.bodies import Body
 from ssgovern.api.http.parameters import Ask, Name, Query
 from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
 
 
 class ExplainQuery(Query):
@@ -181,6 +182,7 @@ class RulesPublished(Body):
     unable_total: int
     unable: list[RuleIgnorer]
     warnings: list[str] = Field(description="such as a route that selects no running instance")
+    review: list[ReviewWarning] = Field(description="the same warnings, with their codes")
     statuses: list[RuleEnforcement] = Field(
         description="what each rule's status will be once the processes have received it"
     )

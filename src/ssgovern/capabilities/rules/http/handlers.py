@@ -9,10 +9,16 @@ from ssgovern import limits
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
+from ssgovern.capabilities.rules.checking.warnings import SWITCH_OFF
+from ssgovern.capabilities.rules.enforcement.followers import (
+    followers_of,
+    unable_clients,
+)
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import HANDLER_PATIENCE_S, RuleSurvey
 from ssgovern.capabilities.rules.explaining import request_from
@@ -76,7 +82,7 @@ async def explain(context: ApiContext, request: ApiRequest) -> Answer:
 async def followers(context: ApiContext, request: ApiRequest) -> Answer:
     """Return the status of a service's rules, and its clients with the versions that they use."""
     store, service = await store_of(context, request), request.path["service"]
-    found = await store.followers(service)
+    found = await followers_of(store, service)
     statuses = _shown(await _survey(context, request, store).of_service(service))
     found.sort(key=lambda each: not each.problem)
     listed = [
@@ -164,8 +170,10 @@ async def _published(
     title = checked.name.title
     if version is not None:
         note_changed(request.scope, [audited_change(checked.name, version)])
-    unable = await store.unable(checked.document, partial(_may_read, request))
-    now_s = context.backend.runtime.wall_ms() / 1000.0
+    unable = await unable_clients(store, checked.document, partial(_may_read, request))
+    review = await store.review({checked.name: (version and version.version) or checked})
+    if isinstance(request.body, bodies.SwitchAsk):
+        review = tuple(each for each in review if each.code != SWITCH_OFF)
     body = bodies.RulesPublished(
         document=title,
         version=None if version is None else version.version or None,
@@ -175,7 +183,8 @@ async def _published(
             bodies.RuleIgnorer(client_name=client.client_name, address=client.address, reason=why)
             for client, why in unable[: limits.HTTP_PAGE_MAX]
         ],
-        warnings=await store.warnings(checked.document, now_s, partial(_may_read, request)),
+        warnings=[each.message for each in review],
+        review=[ReviewWarning(**each._asdict()) for each in review],
         statuses=_shown(await _survey(context, request, store).of_documents([checked.document])),
     )
     return Answer(body)

@@ -38,6 +38,7 @@ OPERATIONS = (
         bodies.ServiceRules,
         _lazily("documents"),
         errors=FORWARDED,
+        action="read",
     ),
     Operation(
         "explainCall",
@@ -47,6 +48,7 @@ OPERATIONS = (
         _lazily("explain"),
         bodies.ExplainQuery,
         FORWARDED,
+        action="read",
     ),
     Operation(
         "listRuleFollowers",
@@ -55,6 +57,7 @@ OPERATIONS = (
         bodies.RuleClients,
         _lazily("followers"),
         errors=FORWARDED,
+        action="read",
     ),
     Operation(
         "publishRules",
@@ -88,6 +91,7 @@ OPERATIONS = (
         bodies.GatewayConsumers,
         _lazily("list_consumers"),
         errors=FORWARDED,
+        action="read",
     ),
     Operation(
         "changeConsumer",

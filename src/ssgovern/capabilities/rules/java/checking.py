@@ -6,6 +6,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
+from ssgovern.capabilities.rules.enforcers.dubbo import DUBBO
+from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
+from ssgovern.capabilities.rules.enforcers.starter import STARTER
 from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
@@ -15,7 +18,8 @@ from ssgovern.capabilities.rules.language.model import (
     RuleDocument,
     RuleSet,
 )
-from ssgovern.capabilities.rules.language.proxies import POLLER_GAPS
+
+_IN_JAVA = {"the Spring starter": STARTER, "Sentinel": SENTINEL, "Dubbo": DUBBO}
 
 
 class LeftOut(NamedTuple):
@@ -47,9 +51,10 @@ def left_out(documents: Iterable[RuleDocument], now_s: float) -> list[LeftOut]:
 
 
 def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
-    """Return where a Java application finds each rule, and what the Spring starter leaves out."""
+    """Return where a Java application finds each rule, and which fields it ignores."""
     listed = list(documents)
     notes = dict.fromkeys(sentinel.special_resources(listed))
+    unshown = {(each.rule.id, each.library) for each in left_out(listed, now_s)}
     for document in listed:
         if document.kind == "entry":
             notes[f"{document.title} is for ss-govern's gateway, not Spring Cloud Gateway"] = None
@@ -59,10 +64,10 @@ def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
                 notes[f"{rule.id} applies only {places}"] = None
                 if isinstance(rule, LimitRule) and any(":" in key for key in rule.by):
                     notes[f"{rule.id}: Sentinel passes a request that lacks the key"] = None
-            for gap in POLLER_GAPS:
-                is_sentinels = isinstance(rule, LimitRule | BreakerRule)
-                if not is_sentinels and isinstance(rule, gap.kinds) and gap.is_used(rule):
-                    notes[f"{rule.id}: the Spring starter cannot obey {gap}"] = None
+            for name, enforcer in _IN_JAVA.items():
+                if document.kind in enforcer.obeys and (rule.id, name) not in unshown:
+                    for gap in enforcer.gaps_in(rule):
+                        notes[f"{rule.id}: {name} cannot obey {gap}"] = None
     return list(notes)
 
 

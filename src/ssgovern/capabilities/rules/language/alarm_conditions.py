@@ -7,6 +7,7 @@ from typing import Any
 
 from ssgovern.capabilities.rules.language.model import AlarmCondition, Patterns
 from ssgovern.capabilities.rules.language.values import (
+    Field,
     Fields,
     Read,
     RuleSyntaxError,
@@ -97,16 +98,63 @@ METRICS_ON = {
 def fields(patterns: Read[Patterns]) -> Fields:
     """Return the fields of `when`."""
     return {
-        "metric": ("metric", choice(*METRICS)),
-        "above": ("above", text),
-        "below": ("below", text),
-        "of-at-least": ("of_at_least", whole(0)),
-        "over": ("over_s", pause),
-        "on": ("on", choice(*METRICS_ON)),
-        "only": ("only", patterns),
-        "name": ("name", _metric_name),
-        "stat": ("stat", choice(*_ALL_STATS)),
-        "where": ("where", _attribute),
+        "metric": Field("metric", choice(*METRICS), ("Metric", "指标")),
+        "above": Field(
+            "above",
+            text,
+            ("Threshold", "阈值"),
+            (
+                "The alarm fires above it. In the metric's unit: 5%, 800ms, 2GiB.",
+                "高于此值时触发。使用指标的单位：5%、800ms、2GiB。",
+            ),
+        ),
+        "below": Field(
+            "below",
+            text,
+            ("Lower threshold", "下限阈值"),
+            (
+                "Instead of the threshold: the alarm fires below it.",
+                "与阈值二选一：低于此值时触发。",
+            ),
+        ),
+        "of-at-least": Field(
+            "of_at_least",
+            whole(0),
+            ("Minimum calls", "最少调用数"),
+            (
+                "With fewer calls in the window, nothing happens.",
+                "窗口内的调用少于此数时不作判断。",
+            ),
+        ),
+        "over": Field(
+            "over_s",
+            pause,
+            ("Window", "统计窗口"),
+            ("With a unit: 10s, 1m.", "须带单位：10s、1m。"),
+        ),
+        "on": Field(
+            "on",
+            choice(*METRICS_ON),
+            ("Subject", "告警对象"),
+            ("Each has an alarm of its own.", "每个对象分别告警。"),
+        ),
+        "only": Field(
+            "only",
+            patterns,
+            ("Names of the subjects", "对象名称"),
+            (
+                "The routes, versions, instances or machines to watch. Empty: all.",
+                "要监视的接口、版本、实例或机器。留空表示全部。",
+            ),
+        ),
+        "name": Field("name", _metric_name, ("Metric name", "指标名称")),
+        "stat": Field("stat", choice(*_ALL_STATS), ("Statistic", "统计值")),
+        "where": Field(
+            "where",
+            _attribute,
+            ("Attribute", "属性"),
+            ("Only series with it.", "仅限带此属性的序列。"),
+        ),
     }
 
 

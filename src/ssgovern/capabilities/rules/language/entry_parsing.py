@@ -15,8 +15,10 @@ from urllib.parse import quote
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import WILDCARD, parse_address
 from ssgovern.capabilities.rules.language.values import (
+    Field,
     Fields,
     Read,
+    Reader,
     RuleSyntaxError,
     by_name,
     duration,
@@ -101,16 +103,24 @@ def _jwt(**given: Any) -> model.JwtCheck:
 
 _claim = shaped(r"[^\x00-\x20]+", "the name of a claim")
 _JWT: Fields = {
-    "issuer": ("issuer", text),
-    "audience": ("audiences", several(text)),
-    "jwks": ("jwks", _key_set),
-    "from": ("places", several(_place("header", "query", "cookie"))),
-    "consumer": ("consumer", _claim),
-    "claims": ("claims", by_name(_free_header, _claim)),
+    "issuer": Field(
+        "issuer",
+        text,
+        ("Token issuer", "令牌签发方"),
+        (
+            "Instead of an API key, require a JSON Web Token from this OpenID provider.",
+            "要求此 OpenID 提供方签发的 JWT，与 API 密钥二选一。",
+        ),
+    ),
+    "audience": Field("audiences", several(text), ("Token audience", "令牌受众")),
+    "jwks": Field("jwks", _key_set),
+    "from": Field("places", several(_place("header", "query", "cookie"))),
+    "consumer": Field("consumer", _claim),
+    "claims": Field("claims", by_name(_free_header, _claim)),
 }
 _KEYS: Fields = {
-    "consumers": ("consumers", several(consumer_name)),
-    "from": ("places", several(_place("header", "query"))),
+    "consumers": Field("consumers", several(consumer_name)),
+    "from": Field("places", several(_place("header", "query"))),
 }
 
 
@@ -126,9 +136,9 @@ def _edits(*forbidden: str) -> Read[model.HeaderEdits]:
         return name
 
     fields: Fields = {
-        "set": ("set", by_name(_free_header, shaped("[ -~]+", "printable ASCII"))),
-        "remove": ("remove", several(removable)),
-        "add": ("add", by_name(repeatable, shaped("[ -~]+", "printable ASCII"))),
+        "set": Field("set", by_name(_free_header, shaped("[ -~]+", "printable ASCII"))),
+        "remove": Field("remove", several(removable)),
+        "add": Field("add", by_name(repeatable, shaped("[ -~]+", "printable ASCII"))),
     }
     return record(model.HeaderEdits, fields)
 
@@ -145,12 +155,17 @@ def _cors(**given: Any) -> model.CorsPolicy:
 _header_or_any = shaped(r"\*|[!#$%&'+.^_`|~0-9a-z-]+", "the name of a header, or *", str.lower)
 _origin = shaped(rf"\*|{_ORIGIN}", "an origin such as https://app.example.com, or *", str.lower)
 _CORS: Fields = {
-    "origins": ("origins", several(_origin)),
-    "methods": ("methods", several(shaped(r"\*|[A-Z][A-Z-]*", "an HTTP method", str.upper))),
-    "headers": ("headers", several(_header_or_any)),
-    "expose": ("expose", several(_header_or_any)),
-    "credentials": ("credentials", flag),
-    "max-age": ("max_age_s", pause),
+    "origins": Field(
+        "origins",
+        several(_origin),
+        ("CORS origins", "CORS 来源"),
+        ("The sites whose pages may call this route.", "允许哪些站点的页面调用此路由。"),
+    ),
+    "methods": Field("methods", several(shaped(r"\*|[A-Z][A-Z-]*", "an HTTP method", str.upper))),
+    "headers": Field("headers", several(_header_or_any)),
+    "expose": Field("expose", several(_header_or_any)),
+    "credentials": Field("credentials", flag),
+    "max-age": Field("max_age_s", pause),
 }
 
 
@@ -175,7 +190,7 @@ def _redirection(to: str = "", **given: Any) -> model.Redirection:
 
 
 _REDIRECT: Fields = {
-    "to": (
+    "to": Field(
         "to",
         shaped(
             rf"(https?://[A-Za-z0-9._-]+(:[0-9]+)?|(?=/(?!/)))({_TEMPLATE})?{_QUERY}{_FRAGMENT}",
@@ -183,10 +198,10 @@ _REDIRECT: Fields = {
             _encoded,
         ),
     ),
-    "status": ("status", _redirect_status),
-    "keep-query": ("keeps_query", flag),
-    "scheme": ("scheme", shaped("https?", "http or https", str.lower)),
-    "port": ("port", whole(1, 65535)),
+    "status": Field("status", _redirect_status),
+    "keep-query": Field("keeps_query", flag),
+    "scheme": Field("scheme", shaped("https?", "http or https", str.lower)),
+    "port": Field("port", whole(1, 65535)),
 }
 
 
@@ -219,7 +234,10 @@ def _sides(read_target: Read[str | model.ForwardAddress]) -> Read[tuple[model.Fo
         return model.ForwardSide(address=to, weight=weight)
 
     def read(value: object) -> tuple[model.ForwardSide, ...]:
-        fields: Fields = {"to": ("to", read_target), "weight": ("weight", whole(0, 10_000))}
+        fields: Fields = {
+            "to": Field("to", read_target),
+            "weight": Field("weight", whole(0, 10_000)),
+        }
         sides = several(record(side, fields, "to", "weight"))(value)
         if len(sides) > _SIDES_MAX:
             raise RuleSyntaxError(f"at most {_SIDES_MAX} services or URLs are allowed")
@@ -332,15 +350,23 @@ def entry_reader(
         return _address(value) if "://" in str(value) else one_service(value)
 
     ask: Fields = {
-        "service": ("service", one_service),
-        "path": ("path", shaped("/[!-~]*", "a path, such as /check")),
-        "copy": ("copy", several(_free_header)),
-        "timeout": ("timeout_s", duration),
+        "service": Field("service", one_service),
+        "path": Field("path", shaped("/[!-~]*", "a path, such as /check")),
+        "copy": Field("copy", several(_free_header)),
+        "timeout": Field("timeout_s", duration),
     }
     ways: Fields = {
-        "keys": ("keys", _short(record(model.KeyCheck, _KEYS), "consumers")),
-        "jwt": ("jwt", record(_jwt, _JWT)),
-        "ask": ("ask", _short(record(model.AskCheck, ask, "service"), "service")),
+        "keys": Field(
+            "keys",
+            _short(record(model.KeyCheck, _KEYS), "consumers"),
+            ("API key required", "需要 API 密钥"),
+            (
+                "Clients send their key in the header x-api-key. Without one, they get status 401.",
+                "客户端在请求头 x-api-key 中发送密钥，否则得到状态码 401。",
+            ),
+        ),
+        "jwt": Field("jwt", record(_jwt, _JWT)),
+        "ask": Field("ask", _short(record(model.AskCheck, ask, "service"), "service")),
     }
 
     def auth(value: object) -> model.Authentication:
@@ -357,8 +383,8 @@ def entry_reader(
         return found
 
     headers: Fields = {
-        "request": ("request_headers", _edits("host")),
-        "response": ("response_headers", _edits()),
+        "request": Field("request_headers", _edits("host")),
+        "response": Field("response_headers", _edits()),
     }
     strip = shaped(
         _SEGMENTS, "the start of a path, such as /api", lambda p: _encoded(p).removesuffix("/")
@@ -366,23 +392,73 @@ def entry_reader(
     rewrite = shaped(_TEMPLATE + _QUERY, 'a path such as "/v2/{id}/*" or "/find?id={id}"', _encoded)
     fields: Fields = {
         **common,
-        "forward": ("forward", lambda to: (_sides(target) if isinstance(to, list) else target)(to)),
-        "answer": ("answer", answer),
-        "redirect": ("redirect", _short(record(_redirection, _REDIRECT), "to")),
-        "strip": ("strip", strip),
-        "rewrite": ("rewrite", rewrite),
-        "rewrite-back": ("rewrites_back", flag),
-        "auth": ("auth", auth),
-        "allow": ("allow", several(network)),
-        "deny": ("deny", several(network)),
-        "https-only": ("https_only", flag),
-        "headers": ("headers", lambda value: read_fields(value, headers)),
-        "cors": ("cors", record(_cors, _CORS, "origins")),
-        "compress": ("compress", flag),
-        "odd-paths": ("odd_paths", flag),
-        "sticky": ("sticky", flag),
-        "max-body": ("body_bytes_max", _body_size),
-        "timeout": ("timeout_s", duration),
+        "forward": Field(
+            "forward",
+            lambda to: (_sides(target) if isinstance(to, list) else target)(to),
+            ("Service", "目标服务"),
+            (
+                "A registered service or a URL. To divide the requests, give weights: a=90, b=10.",
+                "已注册的服务或 URL。要分流，请写权重：a=90, b=10。",
+            ),
+        ),
+        "answer": Field("answer", answer),
+        "redirect": Field("redirect", _short(record(_redirection, _REDIRECT), "to")),
+        "strip": Field(
+            "strip",
+            strip,
+            ("Prefix to remove", "去除的前缀"),
+            (
+                "With /api, the service receives /api/orders as /orders. Empty: the path stays.",
+                "填 /api 时，/api/orders 到达服务时变为 /orders。留空则路径不变。",
+            ),
+        ),
+        "rewrite": Field("rewrite", rewrite),
+        "rewrite-back": Field(
+            "rewrites_back",
+            flag,
+            ("Prefix in responses", "在响应中加回前缀"),
+            (
+                "Adds the removed prefix to redirects and cookies.",
+                "给重定向和 Cookie 加回去除的前缀。",
+            ),
+        ),
+        "auth": Field("auth", Reader(auth, ways)),
+        "allow": Field(
+            "allow",
+            several(network),
+            ("Allowed addresses", "IP 白名单"),
+            ("Empty: all addresses.", "留空表示全部地址。"),
+        ),
+        "deny": Field("deny", several(network)),
+        "https-only": Field("https_only", flag, ("HTTPS only", "仅限 HTTPS")),
+        "headers": Field("headers", lambda value: read_fields(value, headers)),
+        "cors": Field("cors", record(_cors, _CORS, "origins")),
+        "compress": Field("compress", flag, ("Compression of responses", "压缩响应")),
+        "odd-paths": Field("odd_paths", flag),
+        "sticky": Field(
+            "sticky",
+            flag,
+            ("Session affinity", "会话保持"),
+            (
+                "A cookie keeps each client at one instance.",
+                "用 Cookie 让每个客户端固定在一个实例。",
+            ),
+        ),
+        "max-body": Field(
+            "body_bytes_max",
+            _body_size,
+            ("Largest request body", "请求体上限"),
+            ("Empty: no limit.", "留空表示不限。"),
+        ),
+        "timeout": Field(
+            "timeout_s",
+            duration,
+            ("Time-out", "超时时间"),
+            (
+                "Only for a URL. A service's time-out is one of its own rules.",
+                "仅用于 URL。服务的超时在该服务的规则中设置。",
+            ),
+        ),
     }
     return record(_entry, fields)
 
@@ -398,8 +474,8 @@ def consumer_reader(common: Fields) -> Read[model.ConsumerRule]:
 
     fields: Fields = {
         **common,
-        "name": ("name", consumer_name),
-        "keys": ("keys", several(digest, may_be_empty=True)),
+        "name": Field("name", consumer_name),
+        "keys": Field("keys", several(digest, may_be_empty=True)),
     }
     return record(model.ConsumerRule, fields, "name", "keys")
 

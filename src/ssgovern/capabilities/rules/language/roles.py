@@ -33,6 +33,11 @@ def calling_as(service: str) -> str:
     return f"as:{checksum(service)}"
 
 
+def having(fallback: str) -> str:
+    """Return the role of a client that has registered a fallback."""
+    return f"has:{checksum(fallback)}"
+
+
 def serving_at(service: str, host: str, port: int) -> str:
     """Return the role of a client that applies a service's limits to its incoming requests."""
     return f"serves:{checksum(service)}:{checksum(host)}:{port}"

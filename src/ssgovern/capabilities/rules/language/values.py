@@ -9,8 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Any, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from ssgovern.capabilities.rules.language.model import Rate
 from ssgovern.text import yes_or_no
@@ -33,6 +34,44 @@ _DURATION = re.compile(rf"{_NUMBER} ?{_UNIT}")
 _SHARE = re.compile(rf"{_NUMBER} ?%")
 _SIZE = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?) ?(?:([kmg])(?:i?b)?|b)?")
 _RATE = re.compile(rf"([0-9]{{1,10}}) ?/ ?{_NUMBER}? ?{_UNIT}")
+
+
+@dataclass(frozen=True, slots=True)
+class Reader(Generic[T]):
+    """Reads a value, and tells forms and the reference what it accepts."""
+
+    read: Read[T]
+    fields: Fields | None = None
+    words: tuple[str, ...] = ()
+    is_many: bool = False
+
+    def __call__(self, value: object) -> T:
+        """Read a value. Raises RuleSyntaxError."""
+        return self.read(value)
+
+
+class Field(NamedTuple):
+    """The declaration of one field. Parsing, forms, `explain` and the reference derive from it."""
+
+    attribute: str
+    read: Read[Any]
+    label: tuple[str, ...] = ()
+    help: tuple[str, ...] = ()
+    """Like the label, in English and Chinese."""
+
+    @property
+    def reader(self) -> Reader[Any]:
+        """What is known about the accepted values."""
+        return self.read if isinstance(self.read, Reader) else Reader(self.read)
+
+    @property
+    def fields(self) -> Fields:
+        """The fields inside this one."""
+        return self.reader.fields or {}
+
+
+Fields = Mapping[str, Field]
+"""Declarations by the field's name in a document."""
 
 
 class RuleSyntaxError(ValueError):
@@ -125,7 +164,7 @@ def choice(*words: str) -> Read[str]:
             raise RuleSyntaxError(f"unknown value {value!r:.80}: {suggestion(word, words)}")
         return word
 
-    return read
+    return Reader(read, words=words)
 
 
 def amount(value: object) -> float:
@@ -189,7 +228,7 @@ def several(read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ...]]
                 found.append(read(each))
         return tuple(found)
 
-    return read_all
+    return Reader(read_all, read.fields if isinstance(read, Reader) else None, is_many=True)
 
 
 def by_name(read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ...]]:
@@ -207,11 +246,7 @@ def by_name(read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ..
                 found[name] = read(each)
         return tuple((name, found[name]) for name in sorted(found))
 
-    return read_all
-
-
-Fields = Mapping[str, tuple[str, Read[Any]]]
-"""For each field name in a document: the attribute to set, and the function to read the value."""
+    return Reader(read_all, is_many=True)
 
 
 def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> dict[str, Any]:
@@ -223,7 +258,7 @@ def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> 
         if name not in fields:
             hint = suggestion(str(name), list(fields))
             raise RuleSyntaxError(f"unknown field: {hint}", name, is_name=True)
-        attribute, read = fields[name]
+        attribute, read, *_ = fields[name]
         with inside(name):
             found[attribute] = read(each)
     for name in required:
@@ -234,4 +269,4 @@ def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> 
 
 def record(make: Callable[..., T], fields: Fields, *required: str) -> Read[T]:
     """Return a reader that passes the fields of a mapping to `make`."""
-    return lambda value: make(**read_fields(value, fields, required))
+    return Reader(lambda value: make(**read_fields(value, fields, required)), fields)

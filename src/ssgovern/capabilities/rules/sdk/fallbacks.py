@@ -46,6 +46,11 @@ def fallback_named(name: str) -> Callable[[RequestFacts], Any] | None:
     return function
 
 
+def fallback_names() -> list[str]:
+    """Return the names of the registered functions."""
+    return [*_registered]
+
+
 def missing_fallbacks(document: RuleDocument) -> str:
     """Describe the fallbacks that a document names and this program lacks; empty if none."""
     named = (each.fallback for each in document.rules if isinstance(each, BreakerRule | SwitchRule))

@@ -17,7 +17,7 @@ from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls, item_source
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
+from ssgovern.capabilities.rules.enforcers.reports import REPORTED_BY_SDK
 from ssgovern.capabilities.rules.language.items import item_group, item_prefix
 from ssgovern.capabilities.rules.language.model import (
     EVERY_SERVICE,
@@ -83,7 +83,7 @@ class RuleFeed:
         self.has_unapplied = False
         self.has_arrived = asyncio.Event()
         """Set once `rules` holds what a node or the disk supplied, not a stand-in for it."""
-        self._features = " ".join(KNOWN_FEATURES if features is None else features)
+        self._features = " ".join(REPORTED_BY_SDK if features is None else features)
         self._verdict: str | None = ""
         """None between `defer` and `confirm`, and then the rejection."""
         self._confirmed: Mapping[str, ConfigVersion] = {}

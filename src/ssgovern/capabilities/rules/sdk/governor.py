@@ -29,6 +29,7 @@ from ssgovern.capabilities.rules.sdk.context import (
     monotonic_s,
 )
 from ssgovern.capabilities.rules.sdk.counts import CallCounts
+from ssgovern.capabilities.rules.sdk.fallbacks import fallback_names
 from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
 from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
@@ -155,6 +156,7 @@ class Governor:
                 place = self.places.get(service, ServedPlace())
                 port = place.port or port_of_run(service)
                 words.append(roles.serving_at(service, place.host, port))
+            words += map(roles.having, fallback_names())
             client.introduce(service=name, roles=" ".join(words))
 
         self._link.soon(send)

@@ -57,6 +57,7 @@ OPERATIONS = (
         bodies.AlarmsQuery,
         FORWARDED,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "listAlarmEvents",
@@ -67,6 +68,7 @@ OPERATIONS = (
         bodies.AlarmHistoryQuery,
         FORWARDED,
         anywhere=True,
+        action="read",
     ),
     Operation(
         "addSilence",

@@ -26,7 +26,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 )
 from ssgovern.capabilities.telemetry.changes.items import ItemScan
 from ssgovern.capabilities.telemetry.queries import TelemetryQuery, TopologyQuery
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService, visible_in
+from ssgovern.capabilities.telemetry.service import TelemetryService, lacks_collector, visible_in
 from ssgovern.capabilities.telemetry.subscribed import Subscriptions, ask_clients, item_readers
 from ssgovern.capabilities.telemetry.time_ranges import range_ms
 from ssgovern.capability import with_component
@@ -161,7 +161,7 @@ async def _or_missing(source: Callable[[], Awaitable[SystemChanges]]) -> SystemC
     except ValidationError:
         return SystemChanges(changes=[], missing=["a node or collector gave an unreadable answer"])
     except SsGovernError as error:
-        return SystemChanges(changes=[], missing=[error.message] * (error.message != NO_COLLECTOR))
+        return SystemChanges(changes=[], missing=[] if lacks_collector(error) else [error.message])
 
 
 async def _from_capability(

@@ -95,6 +95,7 @@ HTTP_OPERATION = Operation(
     ChangesQuery,
     FORWARDED,
     anywhere=True,
+    action="read",
 )
 
 NATIVE_OPERATIONS: dict[str, NativeOperation[Any]] = {

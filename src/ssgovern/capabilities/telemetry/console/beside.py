@@ -16,7 +16,7 @@ from ssgovern.api.http.console.site import ServicePanel, Site
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
@@ -55,5 +55,5 @@ async def _figures(
     found = await call.queries.briefly((by, key, address, call.renderer.language, rights), render)
     if not isinstance(found, SsGovernError):
         return found
-    fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
+    fault = "" if lacks_collector(found) else call.renderer.fault(found)
     return call.renderer.piece("telemetry_slots", address, key.service, by, (), fault)

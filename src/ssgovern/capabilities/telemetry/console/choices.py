@@ -10,7 +10,7 @@ from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.one_alarm import operations_of
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 
 _ROUTES_MAX = 100
@@ -30,7 +30,7 @@ async def choices(site: Site, call: ConsoleCall) -> Response:
             found = await operations_of(site, None).receivers()
     except SsGovernError as error:
         # Without telemetry, or without the right to see it, people type the route.
-        is_expected = error.message == NO_COLLECTOR or isinstance(error, PermissionDeniedError)
+        is_expected = lacks_collector(error) or isinstance(error, PermissionDeniedError)
         fault = "" if is_expected else call.renderer.fault(error)
     input_id = call.query.get("for", "")[:100]
     return html(call.renderer.piece("telemetry_alarm_choices", input_id, found, fault))

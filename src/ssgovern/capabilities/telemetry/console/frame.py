@@ -15,7 +15,6 @@ from typing import Any, NamedTuple, TypeVar
 from markupsafe import Markup
 
 from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.query_cache import STILL_WAITING
 from ssgovern.api.http.console.rendering import View, wrapped
 from ssgovern.api.http.console.site import Page, Site
 from ssgovern.capabilities.telemetry import limits
@@ -33,7 +32,7 @@ from ssgovern.capabilities.telemetry.console.lookups import (
 )
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import TelemetryQuery
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.limits import NAME_CHARS_MAX
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
@@ -201,8 +200,8 @@ class TelemetryPage(NamedTuple):
         )
         if not isinstance(found, SsGovernError):
             return found
-        fault = "" if found.message == NO_COLLECTOR else call.renderer.fault(found)
-        is_slow = found.message == STILL_WAITING
+        fault = "" if lacks_collector(found) else call.renderer.fault(found)
+        is_slow = found.fields.get("query") == "running"
         # Keep showing the range selector, because a shorter range may succeed.
         visit = PageVisit(site, call, address)
         visit.window()

@@ -44,7 +44,7 @@ from ssgovern.capabilities.telemetry.queries import (
     ServiceCallsQuery,
     TopologyQuery,
 )
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, visible_in
+from ssgovern.capabilities.telemetry.service import lacks_collector, visible_in
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
@@ -257,7 +257,7 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
                 renderer.say(f"telemetry_why_{key}", names=", ".join(names[:_NAMED]) + more)
             )
 
-    has_collector = not (isinstance(troubles, SsGovernError) and troubles.message == NO_COLLECTOR)
+    has_collector = not (isinstance(troubles, SsGovernError) and lacks_collector(troubles))
     is_known = not isinstance(alarms, SsGovernError), not isinstance(troubles, SsGovernError)
     if isinstance(alarms, SsGovernError):
         reason(notes, "unknown_alarms", [renderer.fault(alarms)])

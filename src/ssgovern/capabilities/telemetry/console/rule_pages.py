@@ -31,7 +31,7 @@ from ssgovern.capabilities.telemetry.rule_counts import (
     RulePoint,
     by_step,
 )
-from ssgovern.capabilities.telemetry.service import NO_COLLECTOR
+from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
@@ -125,7 +125,7 @@ async def _beside_rules(site: Site, call: ConsoleCall, key: ServiceKey) -> Marku
     )
     if not isinstance(found, SsGovernError):
         return found
-    if found.message == NO_COLLECTOR:
+    if lacks_collector(found):
         return Markup()
     fault = call.renderer.fault(found)
     return call.renderer.piece("telemetry_rule_slots", address, key.service, (), fault)

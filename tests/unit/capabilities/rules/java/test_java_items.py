@@ -14,6 +14,9 @@ from support.nacos_clients import with_nacos
 
 import ssgovern
 from ssgovern.capabilities.configuration import limits
+from ssgovern.capabilities.rules.enforcement.followers import (
+    followers_of,
+)
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.operating.access import AccessAdministration
 
@@ -132,7 +135,7 @@ def test_a_node_is_named_for_the_callers_on_its_ports(tmp_path: Path) -> None:
 
     async def body(served: Served) -> None:
         await served.http["nacos"].get("/nacos/v1/ns/instance/list?serviceName=orders")
-        [node] = await RuleStore(served.registry).followers("orders")
+        [node] = await followers_of(RuleStore(served.registry), "orders")
         assert "only Sentinel and Dubbo obey rules" in node.problem
 
     with_nacos(tmp_path, body)

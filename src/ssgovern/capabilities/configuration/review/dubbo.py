@@ -9,12 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from difflib import get_close_matches
 
-import click
-
 from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error, plain_value
-from ssgovern.cli.output import visible
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.model import DEFAULT_GROUP
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
 _KEYS = "configVersion scope key enabled force runtime priority dynamic valid rawRule"
 _LISTS = {
@@ -28,18 +25,22 @@ _LISTS = {
 """For each ending of a rule's name: the key of its list, and the keys of the list's members."""
 
 
-def warn_of_dubbo_item(group: str, name: str, content: str | bytes) -> None:
-    """Print a warning for each mistake in an item that has one of Dubbo's names."""
-    ending = name.rpartition(".")[2]
-    if group == DEFAULT_GROUP and (ending in _LISTS or name.endswith("dubbo.properties")):
-        click.echo(
-            f"warning: Dubbo looks for {visible(name)} in the group dubbo, not in the group"
-            " default. If the item is for Dubbo, publish it with `-g dubbo`.",
-            err=True,
+def is_its_name(name: str) -> bool:
+    """Whether Dubbo reads an item of such a name."""
+    return name.rpartition(".")[2] in _LISTS or name.endswith("dubbo.properties")
+
+
+def mistakes(key: ServiceKey, content: bytes) -> list[tuple[str, str]]:
+    """Return the code and the message of each mistake in such an item."""
+    name, ending, warnings = key.service, key.service.rpartition(".")[2], []
+    if key.group == DEFAULT_GROUP:
+        looks = f"Dubbo looks for {name} in the group dubbo, not in the group default"
+        warnings.append(
+            ("dubbo-group", f"{looks}. If the item is for Dubbo, publish it with `-g dubbo`")
         )
-    text = content if isinstance(content, str) else content.decode(errors="replace")
-    for mistake in _mistakes(text, *_LISTS[ending]) if ending in _LISTS and text.strip() else ():
-        click.echo(visible(f"warning: {name}: {mistake}"), err=True)
+    if ending in _LISTS and (text := content.decode(errors="replace")).strip():
+        warnings += [("dubbo-rule", f"{name}: {each}") for each in _mistakes(text, *_LISTS[ending])]
+    return warnings
 
 
 def _mistakes(text: str, list_key: str, member_keys: str) -> Iterator[str]:

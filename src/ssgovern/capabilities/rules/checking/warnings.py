@@ -8,47 +8,118 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from difflib import get_close_matches
+from itertools import pairwise
 
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
+from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.language import model
+from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.matching import (
     compile_labels,
     is_template,
     labels_of,
     parse_address,
 )
+from ssgovern.model import ServiceKey
 from ssgovern.model.instance import Instance
 
+Warnings = Iterator[tuple[str, str]]
+"""Each has its stable code, and its message."""
+SWITCH_OFF = "switch-off"
 _NAMED_MAX = 8
+_NEAR_RATIO, _COMPARED_MAX = 0.8, 20
 _FOREIGN_PARAMETER = re.compile(r"\{[^/]*\}|<[\w:]+>|/:\w+")
 """A parameter of a route as Starlette, Spring, Flask, Django or Express spell it."""
 
 
-def doubts_of(document: model.RuleDocument, now_s: float) -> Iterator[str]:
+def of_document(document: model.RuleDocument, now_s: float) -> Warnings:
     """Yield the warnings that need nothing but the document."""
     service = document.service
     host = re.sub(r":[0-9]+$", "", service)
     if host == "localhost" or parse_address(host) or parse_address(service):
         yield (
-            f"{document.title}: rules do not apply to calls to localhost or to an IP address."
-            " Call a service or host name instead"
+            "address-as-service",
+            (
+                f"{document.title}: rules do not apply to calls to localhost or to an IP address."
+                " Call a service or host name instead"
+            ),
         )
     elif host != service and "." in host:
         yield (
-            f"{document.title}: the rules for an outside host apply to all of its ports, so"
-            f" leave the port out: write {host}"
+            "host-with-port",
+            (
+                f"{document.title}: the rules for an outside host apply to all of its ports, so"
+                f" leave the port out: write {host}"
+            ),
         )
     for rule in (each for each in document.rules if each.on):
         if not rule.in_force(now_s):
-            yield f"{rule.id} has ended: its 'until' has passed"
+            yield "rule-ended", f"{rule.id} has ended: its 'until' has passed"
         for path in model.paths_of(rule):
             is_text = not (is_template(path) or path.removeprefix("!").startswith("~"))
             if is_text and _FOREIGN_PARAMETER.search(path):
-                yield f"{rule.id}: {path} is matched literally. For a parameter, write {{name}}"
+                yield (
+                    "literal-path",
+                    f"{rule.id}: {path} is matched literally. For a parameter, write {{name}}",
+                )
         if _reads_ip_at_caller(rule):
             yield (
-                f"{rule.id} reads 'ip', but the rule runs in the caller, which does not know"
-                " that address. Use a header instead"
+                "ip-at-caller",
+                (
+                    f"{rule.id} reads 'ip', but the rule runs in the caller, which does not know"
+                    " that address. Use a header instead"
+                ),
             )
+
+
+def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
+    """Return the service and the kind of the documents that `of_documents` needs beside one."""
+    return [(document.service, "entry")] if document.kind == "entry" else []
+
+
+def of_documents(
+    documents: Sequence[model.RuleDocument], others: Sequence[model.RuleDocument], now_s: float
+) -> Iterator[ChangeWarning]:
+    """Yield the warnings that arise between documents. `others` do not change."""
+    items = {each.title: DocumentName.of(each).item for each in (*documents, *others)}
+    for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
+        rules = model.RuleSet.of((e for e in (*documents, *others) if e.service == gateway), now_s)
+        for entry, message in exposures(rules.entries):
+            yield ChangeWarning("open-entry", message, items[entry.document])
+
+
+def of_receivers(alarms: Iterable[model.AlarmRule], known: Sequence[str]) -> Warnings:
+    """Yield a warning for each receiver that does not exist."""
+    advice = f"the receivers are {', '.join(known)}" if known else "no collector has receivers"
+    for rule, name in ((each, told) for each in alarms for told in each.tell if told not in known):
+        yield (
+            "unknown-receiver",
+            (
+                f"{rule.id} tells {name!r}, which is no receiver, so nobody gets those messages:"
+                f" {advice}. An admin adds them on the console's page Alarms, or in"
+                " telemetry.receivers_file"
+            ),
+        )
+
+
+def unknown_service(service: str, near: Sequence[str]) -> str:
+    """Word the warning about a name without instances."""
+    meant = f": did you mean {' or '.join(near)}?" if near else ""
+    return f"the registry knows no instance of {service}{meant}"
+
+
+def near_services(service: str, group: str, services: Sequence[ServiceKey]) -> list[str]:
+    """Return the services that a name without instances may have meant."""
+    # A typing error hardly changes the length. A block named `orders-db` is no misspelt `orders`.
+    names = (e.service for e in services if e.group == group and e.service != service)
+    own = {each.lower(): each for each in names if abs(len(each) - len(service)) <= 2}
+    # The exact comparison is too slow for thousands of names on a node's event loop.
+    pairs = {*pairwise(service.lower())}
+    likely = sorted(own, key=lambda each: -len(pairs.intersection(pairwise(each))))[:_COMPARED_MAX]
+    close = get_close_matches(service.lower(), likely, cutoff=_NEAR_RATIO)
+    groups = (each.group for each in services if each.service == service and each.group != group)
+    return [*(own[each] for each in close), *(f"{service} in the group {e}" for e in groups)][:3]
 
 
 def _reads_ip_at_caller(rule: model.Rule) -> bool:
@@ -76,13 +147,13 @@ def forwarded_to(document: model.RuleDocument) -> list[str]:
 
 
 def selects_instances(document: model.RuleDocument, now_s: float) -> bool:
-    """Whether `empty_selections` could find anything in a document."""
+    """Whether `of_instances` could find anything in a document."""
     return any(_selections(document, now_s))
 
 
-def empty_selections(
+def of_instances(
     document: model.RuleDocument, instances: Iterable[Instance], now_s: float
-) -> Iterator[str]:
+) -> Warnings:
     """Yield a warning for each route, mirror or lane that selects no available instance."""
     labelled = [(_labels_for_callers(each), each.available) for each in instances]
     for subject, wanted, effect in _selections(document, now_s):
@@ -96,7 +167,10 @@ def empty_selections(
             found = _present_labels(wanted, [labels for labels, _ in labelled])
         else:
             found = "No instance is registered"
-        yield f"{subject} selects no running instance by {labels_text(wanted)}: {effect}. {found}"
+        yield (
+            "no-instance",
+            f"{subject} selects no running instance by {labels_text(wanted)}: {effect}. {found}",
+        )
 
 
 def _labels_for_callers(instance: Instance) -> dict[str, str]:

@@ -1,0 +1,38 @@
+"""Writes the manual's table of rule fields and their enforcers from the code."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssgovern.capabilities.rules.enforcers.reports import ENFORCERS
+from ssgovern.capabilities.rules.enforcers.support import Enforcer
+from ssgovern.capabilities.rules.language.fields import declared_fields
+
+_DOCS = Path(__file__).parents[1] / "docs"
+_PAGES = "rules-fields.md", "rules-fields.zh-CN.md"
+_MARK = "<!-- scripts/rule_fields.py writes the rest of this page. -->"
+
+
+def _cell(enforcer: Enforcer, path: str, language: int) -> str:
+    if not enforcer.lists(path):
+        return "–"
+    condition = enforcer.conditions.get(path) or enforcer.conditions.get(path.rpartition(".")[0])
+    return (condition or ("Yes", "是"))[language]
+
+
+def pages() -> Iterator[tuple[Path, str]]:
+    """Yield each page with the text that it should have."""
+    for language, name in enumerate(_PAGES):
+        head = [*(("Field", "Meaning"), ("字段", "含义"))[language], *(e.title for e in ENFORCERS)]
+        rows = [head, ["---"] * len(head)]
+        for path, field in declared_fields().items():
+            cells = (_cell(each, path, language) for each in ENFORCERS)
+            rows.append([f"`{path}`", field.label[language], *cells])
+        start = (_DOCS / name).read_text("utf-8").partition(_MARK)[0]
+        yield _DOCS / name, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(e)} |\n" for e in rows)
+
+
+if __name__ == "__main__":
+    for page, text in pages():
+        page.write_text(text, "utf-8")

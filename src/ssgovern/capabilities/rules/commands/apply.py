@@ -1,0 +1,261 @@
+"""`rules apply` and `rules diff`: compare files with the stored rules, and publish them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import click
+
+from ssgovern.capabilities.configuration.commands.config import audience_of, audience_options
+from ssgovern.capabilities.configuration.commands.text import show_difference
+from ssgovern.capabilities.configuration.commands.warnings import (
+    check_strictly,
+    print_review,
+    strict_options,
+)
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
+from ssgovern.capabilities.rules.checking.documents import CheckedDocument
+from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
+from ssgovern.capabilities.rules.commands.results import (
+    LISTED_MAX,
+    RuleChange,
+    change_options,
+    finish,
+    print_change,
+    warnings_json,
+)
+from ssgovern.capabilities.rules.enforcement.followers import (
+    unable_clients,
+)
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.store import (
+    ReleasedDocument,
+    RuleStore,
+    StoredDocument,
+)
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import counted, print_json
+from ssgovern.errors import PermissionDeniedError, SsGovernError
+
+paths_argument = click.argument(
+    "paths",
+    metavar="PATH...",
+    nargs=-1,
+    required=True,
+    type=click.Path(exists=True, allow_dash=True),
+)
+_prune_option = click.option(
+    "--prune", is_flag=True, help="Also delete the group's documents that are in no file."
+)
+
+
+async def _plan(
+    store: RuleStore, local: Mapping[DocumentName, LocalDocument], *, prune: bool
+) -> tuple[list[RuleChange], dict[DocumentName, StoredDocument]]:
+    """Compare files with the stored documents, and check the state that would result."""
+    stored = {each.name: each for each in await (store.stored() if prune else store.beside(local))}
+    changes = [
+        RuleChange(name, "change" if name in stored else "add")
+        for name, (_, checked) in local.items()
+        if name not in stored or _differs(stored[name], checked)
+    ]
+    # Prune only this group's own documents. Lanes and the rules for `*` are shared by all groups
+    # and stored in the default group, so only applying to that group prunes them.
+    gone = [
+        name
+        for name, each in stored.items()
+        if prune and name not in local and store.is_own(name) and not each.is_of_rollout
+    ]
+    # `ss-govern consumers` writes documents that are in nobody's files.
+    gone = [name for name in gone if name.kind != "consumer"]
+    kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
+    check_together(local.values(), list(filter(None, kept)))
+    return [*changes, *(RuleChange(name, "delete") for name in gone)], stored
+
+
+def _differs(stored: StoredDocument, checked: CheckedDocument) -> bool:
+    # An older node compiled `{name:path}` as plain text, so the same text can have a new meaning.
+    return stored.text.strip() != checked.text.strip() or stored.document != checked.document
+
+
+async def _denials(store: RuleStore, changed: Sequence[LocalDocument]) -> list[SsGovernError]:
+    """Ask the nodes about rights first, so that a denial does not leave half of the changes."""
+    found: list[SsGovernError] = []
+    for each in changed:
+        try:
+            await store.try_publish(each.checked, force=True)
+        except PermissionDeniedError as error:
+            found.append(error)
+    return found
+
+
+async def _review(
+    store: RuleStore, local: Mapping[DocumentName, LocalDocument], changes: Sequence[RuleChange]
+) -> tuple[ChangeWarning, ...]:
+    """Review all files and deletions. Those that are published already go by their numbers."""
+    texts = {name: each.checked for name, each in local.items()}
+    made = {e.name: (e.version and e.version.version) or texts.get(e.name) for e in changes}
+    return await store.review(texts | made)
+
+
+def _texts(
+    name: DocumentName,
+    local: Mapping[DocumentName, LocalDocument],
+    stored: Mapping[DocumentName, StoredDocument],
+) -> tuple[str, str]:
+    return (
+        stored[name].text if name in stored else "",
+        local[name].checked.text if name in local else "",
+    )
+
+
+@click.command()
+@paths_argument
+@_prune_option
+@client_command
+async def diff(target: Target, paths: tuple[str, ...], prune: bool) -> int:
+    """Show the changes that `apply` would make. The exit code is 1 if there are any."""
+    local = read_documents(paths)
+    async with connected(target) as registry:
+        store = RuleStore(registry, target.group_name)
+        changes, stored = await _plan(store, local, prune=prune)
+        print_review(warnings := await _review(store, local, changes))
+    rows = []
+    for change in changes:
+        before, after = _texts(change.name, local, stored)
+        title = change.name.title
+        rows.append({"document": title, "action": change.action, "before": before, "after": after})
+        if not target.json:
+            show_difference(before, after, title, "stored", "local")
+    if target.json:
+        print_json({"changes": rows, **warnings_json(warnings)})
+    return EXIT_FAILED if changes else EXIT_OK
+
+
+@click.command(
+    epilog="""\b
+Examples:
+  ss-govern rules apply rules/ --dry-run
+  ss-govern rules apply rules/ -n prod --prune --wait
+  ss-govern rules apply rules/ --as-release 2026-12-21    all changes or none
+  ss-govern rules apply orders.yaml --percent 10    a trial; apply it again to give it to all
+"""
+)
+@paths_argument
+@click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
+@_prune_option
+@click.option(
+    "--as-release", "release", metavar="NAME", help="Publish all changes as one atomic release."
+)
+@audience_options
+@strict_options
+@change_options
+@client_command
+async def apply(
+    target: Target,
+    paths: tuple[str, ...],
+    dry_run: bool,
+    prune: bool,
+    release: str | None,
+    names: tuple[str, ...],
+    zones: tuple[str, ...],
+    audience_labels: dict[str, str],
+    percent: int | None,
+    strict: bool,
+    accept: tuple[str, ...],
+    comment: str,
+    wait_s: float | None,
+) -> int:
+    """Publish the documents in files and folders that differ from the stored ones.
+
+    All are checked before the first is published. A route, mirror or lane that selects no running
+    instance is published with a warning; `--dry-run` shows the warnings beforehand. So is a rule
+    that some process does not enforce: the warning names the process and the remedy.
+    """
+    local = read_documents(paths)
+    audience = audience_of(names, zones, audience_labels, percent)
+    if audience is not None and release is not None:
+        raise click.UsageError("a release goes to all clients: leave out --as-release for a trial")
+    async with connected(target) as registry:
+        store = RuleStore(registry, target.group_name)
+        changes, stored = await _plan(store, local, prune=prune)
+        if audience is not None and (new := [c for c in changes if c.action != "change"]):
+            raise click.UsageError(
+                "a trial can only change a document that exists, so it cannot"
+                f" {new[0].action} {new[0].name.title}. To try new rules, first apply the"
+                " document with `rules: []`"
+            )
+        denials = await _denials(store, [local[c.name] for c in changes if c.name in local])
+        if denials and not dry_run:
+            raise denials[0]
+        refusal = "this token is not allowed to make the change"
+        warnings = [ChangeWarning("not-allowed", f"{refusal}: {each.message}") for each in denials]
+        if strict:
+            warnings += await _review(store, local, changes)
+            check_strictly(warnings, accept)
+        is_release = release is not None and not dry_run
+        for number, change in enumerate(changes):
+            name, before = change.name, stored.get(change.name)
+            newest = 0 if before is None else before.newest
+            if name in local and target.json:
+                change.unable = await unable_clients(store, local[name].checked.document)
+            if is_release:
+                continue
+            if dry_run and not target.json:
+                show_difference(*_texts(name, local, stored), name.title, "stored", "local")
+            elif not dry_run and name in local:
+                change.version = await store.publish(
+                    local[name].checked,
+                    comment=comment,
+                    if_version=newest,
+                    audience=audience,
+                    # If several documents of one service and kind change, do not check them against
+                    # each other. They are published one by one, and a state in between might fail
+                    # the check. `_plan` has already checked the final state.
+                    force=sum(each.name[:2] == name[:2] for each in changes) > 1,
+                )
+            elif not dry_run:
+                change.version = await store.delete(name, comment=comment, if_version=newest)
+            if number < LISTED_MAX or not change.is_routine:
+                print_change(target, store, change)
+        if is_release and changes:
+            await _release(store, release or "", changes, local, stored, comment)
+            for number, change in enumerate(changes):
+                if number < LISTED_MAX or not change.is_routine:
+                    print_change(target, store, change)
+        if (more := sum(each.is_routine for each in changes[LISTED_MAX:])) and not target.json:
+            click.echo(f"published {counted(more, 'more document')}")
+        if not (changes or target.json):
+            click.echo(f"nothing to change in {counted(len(local), 'document')}")
+        # Wait for unchanged documents too, so that a pipeline that is run again after a time-out
+        # still waits for the clients.
+        same = [name for name in local if all(name != each.name for each in changes)]
+        # Look the instances up last, so that this cannot delay a change in an emergency.
+        if not strict:
+            warnings += await _review(store, local, changes)
+        wait_s = None if dry_run else wait_s
+        documents = [each.checked.document for each in local.values()]
+        return await finish(target, store, changes, wait_s, documents, also=same, warnings=warnings)
+
+
+async def _release(
+    store: RuleStore,
+    release: str,
+    changes: Sequence[RuleChange],
+    local: Mapping[DocumentName, LocalDocument],
+    stored: Mapping[DocumentName, StoredDocument],
+    comment: str,
+) -> None:
+    wanted = [
+        ReleasedDocument(
+            name,
+            local[name].checked if name in local else None,
+            stored[name].newest if name in stored else 0,
+        )
+        for name in (each.name for each in changes)
+    ]
+    numbers = await store.release(release, wanted, comment=comment)
+    for change in changes:
+        change.version = await store.get(change.name, numbers[change.name])

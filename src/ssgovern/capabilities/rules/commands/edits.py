@@ -1,0 +1,112 @@
+"""The commands that change stored rules without a file: delete, restore and switch."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+import click
+
+from ssgovern.capabilities.rules.commands.results import (
+    RuleChange,
+    change_options,
+    finish,
+    print_change,
+)
+from ssgovern.capabilities.rules.enforcement.followers import (
+    unable_clients,
+)
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.parsing import read_canonical
+from ssgovern.capabilities.rules.store import (
+    RuleStore,
+)
+from ssgovern.cli.connection import connected
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import visible
+from ssgovern.errors import NotFoundError
+
+
+@click.command()
+@click.argument("documents", metavar="DOCUMENT...", nargs=-1, required=True)
+@change_options
+@client_command
+async def delete(
+    target: Target, documents: tuple[str, ...], comment: str, wait_s: float | None
+) -> int:
+    """Delete documents, such as orders.route or lane.gray. `restore` brings one back."""
+    changes = [RuleChange(DocumentName.from_title(each), "delete") for each in documents]
+    async with connected(target) as registry:
+        store = RuleStore(registry, target.group_name)
+        for change in changes:
+            await store.get(change.name)
+        for change in changes:
+            change.version = await store.delete(change.name, comment=comment)
+            print_change(target, store, change)
+        made = {each.name: (each.version and each.version.version) or None for each in changes}
+        return await finish(target, store, changes, wait_s, [], warnings=await store.review(made))
+
+
+@click.command()
+@click.argument("document")
+@click.argument("version", type=click.IntRange(min=1))
+@click.option(
+    "--revive-keys", is_flag=True, help="Allow API keys that were revoked to become valid again."
+)
+@change_options
+@client_command
+async def restore(
+    target: Target,
+    document: str,
+    version: int,
+    revive_keys: bool,
+    comment: str,
+    wait_s: float | None,
+) -> int:
+    """Roll back: publish an earlier VERSION of a document again. This also ends a trial."""
+    change = RuleChange(DocumentName.from_title(document), "restore")
+    async with connected(target) as registry:
+        store = RuleStore(registry, target.group_name)
+        change.version = await store.restore(
+            change.name, version, comment=comment, revives_keys=revive_keys
+        )
+        print_change(target, store, change)
+        restored = read_canonical((await store.get(change.name, version)).compiled).document
+        number = change.version.version
+        warnings = await store.review({change.name: number}) if number else ()
+        return await finish(
+            target, store, [change], wait_s, [restored] if restored else [], warnings=warnings
+        )
+
+
+@click.command(
+    epilog="""\b
+Examples:
+  ss-govern switch recommendations "rush hour" on --wait
+`ss-govern rules show SERVICE` shows a service's switches.
+"""
+)
+@click.argument("service")
+@click.argument("name")
+@click.argument("state", type=click.Choice(["on", "off"], case_sensitive=False))
+@change_options
+@client_command
+async def switch(
+    target: Target, service: str, name: str, state: str, comment: str, wait_s: float | None
+) -> int:
+    """Turn a service's switch on or off. While it is on, it answers in the service's place."""
+    async with connected(target) as registry:
+        store = RuleStore(registry, target.group_name)
+        thrown = await store.set_switch(service, name, on=state == "on", comment=comment)
+        change = RuleChange(thrown.checked.name, "change" if thrown.is_changed else "none")
+        change.version = thrown.version
+        change.unable = await unable_clients(store, thrown.checked.document) if target.json else []
+        if thrown.is_changed:
+            print_change(target, store, change)
+        if thrown.version.version and not target.json:
+            click.echo(f"{visible(name)} is {state}{'' if thrown.is_changed else ' already'}")
+        alone = replace(thrown.checked.document, rules=(thrown.rule,))
+        code = await finish(target, store, [change], wait_s, [alone])
+    if thrown.rule.on and not thrown.rule.in_force(time.time()):
+        raise NotFoundError(f"{thrown.rule.id} has no effect: its 'until' has passed", name=name)
+    return code

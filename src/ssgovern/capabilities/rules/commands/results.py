@@ -1,0 +1,172 @@
+"""What the commands that change rules share: their options, the wait, and the report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import ParamSpec, TypeVar
+
+import click
+
+from ssgovern.capabilities.configuration.commands.output import audience_text
+from ssgovern.capabilities.configuration.commands.warnings import (
+    print_review,
+)
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
+from ssgovern.capabilities.rules.commands.statuses import (
+    print_after_change,
+    statuses_after_change,
+    unread_by_sentinel,
+)
+from ssgovern.capabilities.rules.enforcement.followers import (
+    OutdatedClient,
+)
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import RuleDocument
+from ssgovern.capabilities.rules.store import (
+    RuleStore,
+)
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target
+from ssgovern.cli.output import counted, print_json, visible
+from ssgovern.cli.services.drain import missing, print_warnings
+from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+LISTED_MAX = 20
+"""Of more routine lines than this, the rest are only counted."""
+
+
+def change_options(function: Callable[P, T]) -> Callable[P, T]:
+    """Add --wait and --comment to a command."""
+    function = click.option(
+        "--wait",
+        "wait_s",
+        type=click.FloatRange(min=0.0, min_open=True),
+        is_flag=False,
+        flag_value=30.0,
+        metavar="[SECONDS]",
+        help=(
+            "Wait until every client has received the change, and exit with 1 if that takes"
+            " longer than SECONDS (30 by default)."
+        ),
+    )(function)
+    return click.option("-c", "--comment", default="", help="Comment for the history.")(function)
+
+
+@dataclass(slots=True)
+class RuleChange:
+    """A planned change of one document, and its result."""
+
+    name: DocumentName
+    action: str
+    version: ConfigVersion | None = None
+    unable: Sequence[OutdatedClient] = field(default_factory=list)
+    """Only for the JSON."""
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether it was published, rather than deleted, proposed or only planned."""
+        return bool(self.version and self.version.version and not self.version.deleted)
+
+
+def print_change(target: Target, store: RuleStore, change: RuleChange) -> None:
+    """Print what has become of one document."""
+    if target.json:
+        return
+    title, version = visible(change.name.title), change.version
+    if version is None:
+        click.echo(f"would {change.action} {title}")
+    elif not version.version:
+        place = f"-n {target.namespace} -g {store.group_of(change.name)}"
+        command = f"ss-govern config approve {change.name.item} {version.proposal} {place}"
+        click.echo(f"proposed {title}: somebody else has to approve it, with `{visible(command)}`")
+    elif version.deleted:
+        click.echo(f"deleted {title}")
+    else:
+        to = "" if version.audience is None else f" to {audience_text(version.audience)}"
+        click.echo(f"published {title} version {version.version}{to}")
+
+
+async def finish(
+    target: Target,
+    store: RuleStore,
+    changes: Sequence[RuleChange],
+    wait_s: float | None,
+    documents: Sequence[RuleDocument],
+    *,
+    also: Sequence[DocumentName] = (),
+    warnings: Sequence[ChangeWarning] = (),
+) -> int:
+    """Wait for the clients if asked to, report who enforces `documents`, and return the exit code.
+
+    A rule that has arrived, but is not enforced, does not change the exit code.
+    """
+    print_review(warnings)
+    failures: dict[DocumentName, str] = {}
+    deadline_s = time.monotonic() + (wait_s or 0.0)
+    if wait_s is not None:
+        pending = [each.name for each in changes if each.version and not each.version.version]
+        failures = dict.fromkeys(pending, "it is waiting for approval")
+        received = 0
+        for name in [*(each.name for each in changes if each.name not in pending), *also]:
+            delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
+            if not delivery.complete:
+                failures[name] = missing(delivery)
+            elif name not in also:
+                following = await store.following(name)
+                received += 1
+                if not target.json and received <= LISTED_MAX:
+                    programs = [e for e in following if e.client_name != NODE_CLIENT_NAME]
+                    clients = counted(len(programs), "client")
+                    click.echo(f"{visible(name.title)}: received by {clients}")
+                print_warnings(name.title, following)
+        if received > LISTED_MAX and not target.json:
+            click.echo(f"{counted(received - LISTED_MAX, 'more document')}: received")
+    # A trial reaches only some processes, so its wait confirms nothing about the others.
+    has_trial = any(each.version and each.version.audience for each in changes)
+    is_waited_for = wait_s is not None and not (failures or has_trial)
+    statuses = await statuses_after_change(
+        store, documents, is_waited_for=is_waited_for, until_s=deadline_s
+    )
+    for title, reason in unread_by_sentinel(statuses).items():
+        failures[DocumentName.from_title(title)] = reason
+    if target.json:
+        not_applied = {name.title: reason for name, reason in failures.items()}
+        rows = list(map(_change_json, changes))
+        print_json(
+            {
+                "changes": rows,
+                "not_applied": not_applied,
+                **warnings_json(warnings),
+                "statuses": [each.document() for each in statuses],
+            }
+        )
+    else:
+        print_after_change(statuses, is_waited_for=is_waited_for)
+        for name, reason in failures.items():
+            click.echo(f"{visible(name.title)} is not applied everywhere: {reason}", err=True)
+    return EXIT_FAILED if failures else EXIT_OK
+
+
+def _change_json(change: RuleChange) -> dict[str, object]:
+    version = change.version
+    return {
+        "document": change.name.title,
+        "action": change.action,
+        "version": (version and version.version) or None,
+        "proposal": (version and version.proposal) or None,
+        "unable": [
+            {"client_name": client.client_name, "address": client.address, "reason": reason}
+            for client, reason in change.unable
+        ],
+    }
+
+
+def warnings_json(warnings: Sequence[ChangeWarning]) -> dict[str, object]:
+    """Return the JSON fields with the warnings: as sentences, and with their codes."""
+    messages = [*dict.fromkeys(each.message for each in warnings)]
+    return {"warnings": messages, "review": [each._asdict() for each in warnings]}

@@ -1,0 +1,132 @@
+"""Lists the clients of a service's rules, and those that would ignore some."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.rules.enforcers.reports import unobeyed
+from ssgovern.capabilities.rules.enforcers.sdk import features_of
+from ssgovern.capabilities.rules.language.items import (
+    DocumentName,
+    check_service,
+)
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    LimitRule,
+    RuleDocument,
+)
+from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Subscriber
+from ssgovern.errors import (
+    PermissionDeniedError,
+)
+from ssgovern.model import ServiceKey
+
+
+class OutdatedClient(NamedTuple):
+    """A live client that would ignore some rules."""
+
+    client: Subscriber
+    reason: str
+
+
+class RuleFollower(NamedTuple):
+    """A client of a service, and the version of each document that it has applied."""
+
+    client: Subscriber
+    versions: dict[str, int]
+    """For each document title, the version that the client uses, or 0 if it uses none."""
+    problem: str
+    """Why the client ignores rules; empty if it does not."""
+
+
+async def unable_clients(
+    store: RuleStore, document: RuleDocument, may_read: Callable[[ServiceKey], bool] | None = None
+) -> list[OutdatedClient]:
+    """List the live clients that would ignore some rules of a document.
+
+    This includes clients that follow no rules at all, but only if the document is for a single
+    service and the user may read that service. A node's own client may read all, so a handler
+    passes `may_read`.
+    """
+    needed, name = features_of(document), DocumentName.of(document)
+    if not needed:
+        return []
+    following = await store.following(name)
+    found = [
+        OutdatedClient(each, f"it does not know {', '.join(sorted(unknown))}")
+        for each in following
+        # Skip a client that reports no features. It either reads the item as plain text, or is
+        # connected to an older node.
+        if each.features and (unknown := needed - {*each.features})
+    ]
+    found += [
+        OutdatedClient(each, f"it cannot obey {', '.join(map(str, gaps))}")
+        for each in following
+        if (gaps := unobeyed(document, each.features))
+    ]
+    if may_read is not None and not may_read(
+        ServiceKey(store.registry.namespace, store.group, document.service)
+    ):
+        return found
+    if not all(isinstance(each, LimitRule) and each.at != "caller" for each in document.rules):
+        callers = await _ungoverned(store, document.service, following)
+        found += [OutdatedClient(each, _why_no_rules(each)) for each in callers]
+    return found
+
+
+async def followers_of(store: RuleStore, service: str) -> list[RuleFollower]:
+    """List a service's clients with the versions that they use, which may be a second old."""
+    check_service(service)
+    following = await store.following(DocumentName(service, "route"))
+    # A node follows the rules only to compute the items of Sentinel and Dubbo.
+    following = [each for each in following if each.client_name != NODE_CLIENT_NAME]
+    versions: dict[str, dict[str, int]] = {each.session_id: {} for each in following}
+    problems: dict[str, str] = {}
+    for name, _, _ in await store.listed(service, EVERY_SERVICE):
+        for each in await store.following(name):
+            if each.session_id in versions:
+                versions[each.session_id][name.title] = each.version
+                if each.rejection:
+                    problems[each.session_id] = f"{name.title}: {each.rejection}"
+                elif each.warning:
+                    problems.setdefault(each.session_id, f"{name.title}: {each.warning}")
+    return [
+        *(
+            RuleFollower(each, versions[each.session_id], problems.get(each.session_id, ""))
+            for each in following
+        ),
+        *(
+            RuleFollower(e, {}, _why_no_rules(e))
+            for e in await _ungoverned(store, service, following, of_ports=True)
+        ),
+    ]
+
+
+async def _ungoverned(
+    store: RuleStore, service: str, following: Sequence[Subscriber], *, of_ports: bool = False
+) -> list[Subscriber]:
+    """With `of_ports`, the Nacos clients are listed instead of the nodes that serve them."""
+    if service == EVERY_SERVICE:
+        return []
+    governed = {each.session_id for each in following}
+    try:
+        key = ServiceKey(store.registry.namespace, store.group, service)
+        found = await store.registry.capability("rules").callers(key)
+    except PermissionDeniedError:
+        # The user may publish rules but may not see the service's clients, so report none.
+        return []
+    others = [each for each in found.subscribers if each.session_id not in governed]
+    if not of_ports:
+        return [each for each in others if not each.port]
+    is_all_listed = {*found.unconfirmed_ports} <= {each.port for each in others}
+    return [e for e in others if not (is_all_listed and e.client_name == NODE_CLIENT_NAME)]
+
+
+def _why_no_rules(client: Subscriber) -> str:
+    if client.port:
+        return "it obeys rules only through Sentinel or Dubbo"
+    if client.client_name == NODE_CLIENT_NAME:
+        return "it serves callers on its other ports, of which only Sentinel and Dubbo obey rules"
+    return "it follows the service, but no rules"

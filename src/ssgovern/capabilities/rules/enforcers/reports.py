@@ -1,0 +1,126 @@
+"""The words with which clients report their kind and their features, and what follows from them.
+
+A proxy also reports `no-NAME` for each of its gaps, because older nodes and commands read those.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+from typing import Literal
+from zlib import crc32
+
+from ssgovern.capabilities.rules.enforcers.dubbo import DUBBO
+from ssgovern.capabilities.rules.enforcers.envoy import ENVOY
+from ssgovern.capabilities.rules.enforcers.grpc import GRPC
+from ssgovern.capabilities.rules.enforcers.sdk import KNOWN_FEATURES, SDK
+from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
+from ssgovern.capabilities.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
+from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    LimitRule,
+    Rule,
+    RuleDocument,
+)
+
+ProxyKind = Literal["gateway", "sidecar", "grpc"]
+"""Envoy as the gateway, Envoy beside a program, or a gRPC library that reads xDS itself."""
+
+ENFORCERS = (SDK, ENVOY, GRPC, STARTER, SENTINEL, DUBBO)
+_KINDS = {"is:sdk": SDK, "is:envoy": ENVOY, "is:grpc": GRPC, "is:starter": STARTER}
+_PROXIES = {"gateway": "is:envoy", "sidecar": "is:envoy", "grpc": "is:grpc"}
+REPORTED_BY_SDK = ("is:sdk", *KNOWN_FEATURES)
+POLLER = "polls"
+"""The feature of every polling program."""
+_POLLED_KINDS = ("lane", "switch", "route", "call")
+_POLLER_DETAIL = re.compile(r"(off|no-timeouts|no-retries):[!-~]{1,48}")
+
+
+def gaps_of(rule: Rule, kind: ProxyKind) -> list[Gap]:
+    """Return what a kind of proxy cannot obey in a rule."""
+    return _KINDS[_PROXIES[kind]].gaps_in(rule)
+
+
+def gaps_in(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, str, Gap]]:
+    """Yield what Envoy and gRPC cannot obey, also in rules that are off."""
+    for rule in (rule for document in documents for rule in document.rules):
+        yield from ((rule, "Envoy", gap) for gap in gaps_of(rule, "gateway"))
+        if not isinstance(rule, LimitRule) or rule.at == "caller":
+            yield from ((rule, "gRPC", gap) for gap in gaps_of(rule, "grpc"))
+
+
+def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
+    """Return the features that a proxy reports.
+
+    `at-SIDE` says which limits are its to apply. `serves` names the service whose requests it
+    receives; it applies the callee's limits of that service alone.
+    """
+    sides = [*_sides(serves), *["at-gateway"] * (kind == "gateway")]
+    gaps = (f"no-{gap.name}" for gap in _KINDS[_PROXIES[kind]].gaps)
+    return (_PROXIES[kind], *KNOWN_FEATURES, *sides, *gaps)
+
+
+def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[str, ...]:
+    """Return the features of a polling program, from the words in its poll."""
+    known = [each for each in KNOWN_FEATURES if each in stated or each not in _POLLED_KINDS]
+    closed = [each for each in CLOSABLE_GAPS if each in stated]
+    return (
+        "is:starter",
+        *known,
+        *_sides(serves),
+        POLLER,
+        *closed,
+        *filter(_POLLER_DETAIL.fullmatch, stated),
+    )
+
+
+def enforcers_of(reported: Collection[str]) -> list[Enforcer]:
+    """Return what a client that follows rules is. An agent may serve both Envoy and gRPC."""
+    if stated := [each for word, each in _KINDS.items() if word in reported]:
+        return stated
+    # A client of 0.5.0 or older does not state its kind.
+    signs = {POLLER: STARTER, "no-adaptive": ENVOY, "no-limit": GRPC}
+    return [each for word, each in signs.items() if word in reported] or [SDK]
+
+
+def values_of(name: str, reported: Collection[str]) -> list[str]:
+    """Return the values of the features `NAME:VALUE`."""
+    return [each.removeprefix(f"{name}:") for each in reported if each.startswith(f"{name}:")]
+
+
+def _sides(serves: str) -> list[str]:
+    return ["at-caller", *["at-callee", serving(serves)] * bool(serves)]
+
+
+def serving(service: str) -> str:
+    """Return the feature of a proxy that receives a service's requests."""
+    # A service's name may be longer than the whole list of features may be.
+    return "at-callee" if service == EVERY_SERVICE else f"of-{crc32(ascii(service).encode()):x}"
+
+
+def unobeyed(document: RuleDocument, reported: Collection[str]) -> list[Gap]:
+    """Return what a client that reports these features cannot obey in a document."""
+
+    def is_its_task(rule: Rule) -> bool:
+        if not isinstance(rule, LimitRule):
+            return True
+        return (serving(document.service) if rule.at == "callee" else f"at-{rule.at}") in reported
+
+    gaps: dict[str, Gap] = {}
+    for enforcer in enforcers_of(reported):
+        for rule in document.rules:
+            is_incoming = isinstance(rule, LimitRule) and rule.at != "caller"
+            if (
+                rule.on
+                and (enforcer is SDK or is_its_task(rule))
+                and not (enforcer is GRPC and is_incoming)
+            ):
+                gaps |= {each.name: each for each in enforcer.gaps_in(rule)}
+    for name in (each for each in CLOSABLE_GAPS if each in gaps and each in reported):
+        if clients := values_of(f"no-{name}", reported):
+            # It is obeyed in the program's other HTTP clients, so no field is lost.
+            gaps[name] = Gap(name, "", f"not in its {' and '.join(clients)}")
+        else:
+            del gaps[name]
+    return [*gaps.values()]

@@ -1,0 +1,59 @@
+"""What the Python SDK obeys, and the features by which clients report how new they are."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.rules.enforcers.support import Enforcer
+from ssgovern.capabilities.rules.language.fields import TRAFFIC_KINDS, used_fields
+from ssgovern.capabilities.rules.language.matching import is_template
+from ssgovern.capabilities.rules.language.model import RuleDocument, paths_of
+
+SDK = Enforcer(
+    "SDK",
+    {
+        "": "name note on until order",
+        "match": "caller caller-labels method path rpc headers query cookies ip lane any not",
+        "route": "to split sticky otherwise",
+        "route.mirror": "to share",
+        "route.fault": "share delay answer",
+        "call": "timeout attempt-timeout",
+        "call.retry": "on attempts budget methods backoff",
+        "call.balance": "by key near spill-at warmup",
+        "call.connections": "max idle",
+        "limit": "at by rate burst concurrency wait shared alone answer",
+        "limit.adaptive": "median loop-lag least most",
+        "breaker": "level open-for longest never-more-than fallback answer",
+        "breaker.failure": "status errors slower-than",
+        "breaker.open-when": "ratio of-at-least within in-a-row",
+        "breaker.probe": "calls http every",
+        "switch": "auto fallback answer",
+        "lane": "members otherwise",
+        "lane.enter": "at match share sticky",
+    },
+    conditions={"match.ip": ("For incoming requests", "用于收到的请求")},
+)
+_NEWER_FIELDS = {
+    "mirror": "route.mirror",
+    "fault": "route.fault",
+    "shared": "limit.shared",
+    "adaptive": "limit.adaptive",
+    "probe": "breaker.probe.http",
+}
+"""A name here lets a publish warn of older clients. Without one, they report a rejection later."""
+KNOWN_FEATURES = (*TRAFFIC_KINDS, *_NEWER_FIELDS, "concurrency-0", "path-template")
+"""The features that this release can read."""
+
+
+def features_of(document: RuleDocument) -> set[str]:
+    """Return the features that a client must support to obey a document's enabled rules."""
+    features: set[str] = set()
+    for rule in (each for each in document.rules if each.on and document.kind in TRAFFIC_KINDS):
+        used = used_fields(rule)
+        features |= {
+            k for k, path in _NEWER_FIELDS.items() if any(e.startswith(path) for e in used)
+        }
+        features.add(document.kind)
+        if used.get("limit.concurrency") == 0:
+            features.add("concurrency-0")
+        if any(map(is_template, paths_of(rule))):
+            features.add("path-template")
+    return features

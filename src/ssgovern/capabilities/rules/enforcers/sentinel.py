@@ -1,0 +1,40 @@
+"""What Sentinel obeys. The translations in `java/` test the conditions, and name the reason."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
+
+_ONE = "One name, without a pattern", "仅限一个名称，不能用模式"
+_OF_CALLERS = "Only of callers", "仅限调用方条件"
+_AT_GATEWAY = "In Spring Cloud Gateway", "用于 Spring Cloud Gateway"
+_SLOW = "Only empty, with `slower-than`", "只能为空，且须有 `slower-than`"
+SENTINEL = Enforcer(
+    "Sentinel",
+    {
+        "": "name note on until order",
+        "match": "caller method path rpc headers query cookies any not",
+        "limit": "at by rate burst concurrency wait",
+        "breaker": "level open-for longest",
+        "breaker.failure": "status errors slower-than",
+        "breaker.open-when": "ratio of-at-least within",
+        "switch": "auto",
+    },
+    (Gap("fallback", "switch.fallback breaker.fallback", "the call raises an exception"),),
+    {
+        **dict.fromkeys(("match.path", "match.rpc"), _ONE),
+        **dict.fromkeys(("match.any", "match.not"), _OF_CALLERS),
+        **dict.fromkeys(("match.headers", "match.query", "match.cookies"), _AT_GATEWAY),
+        **dict.fromkeys(("breaker.failure.status", "breaker.failure.errors"), _SLOW),
+        "match.method": ("For Feign", "用于 Feign"),
+        "limit.by": ("One key", "仅限一个键"),
+        "limit.rate": ("Per second, or with `by` or `burst: 1`", "按秒，或带 `by` 或 `burst: 1`"),
+        "limit.burst": ("1, or with `by`", "为 1，或带 `by`"),
+        "limit.wait": ("With `burst: 1`", "须有 `burst: 1`"),
+        "breaker.level": (
+            "Must be `service`, or `method` for Feign",
+            "须为 `service`，Feign 可用 `method`",
+        ),
+        "breaker.open-for": ("Whole seconds", "须为整秒"),
+        "breaker.longest": ("Must equal `open-for`", "须等于 `open-for`"),
+    },
+)

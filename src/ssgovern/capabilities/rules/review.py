@@ -1,0 +1,164 @@
+"""The node's review of changed rules: what they undo, and how they fit what runs.
+
+The warnings that need only the documents are in `checking/warnings.py`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import suppress
+
+from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
+from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
+from ssgovern.capabilities.rules.checking import warnings
+from ssgovern.capabilities.rules.checking.documents import gained_keys
+from ssgovern.capabilities.rules.language.items import DocumentName
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, AlarmRule, RuleDocument
+from ssgovern.capabilities.rules.language.parsing import read_canonical
+from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
+from ssgovern.errors import NotFoundError
+from ssgovern.model import Instance, ServiceKey
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_SWITCH_SHOWN_S = 86_400
+"""A switch that has been off for longer is no news."""
+
+
+async def review(
+    context: ReviewContext, changes: Sequence[ItemChange]
+) -> AsyncIterator[ChangeWarning]:
+    """Yield the warnings about rule documents that change together."""
+    changes = [e for e in changes if not (e.after and e.after.author.startswith(ROLLOUT_AUTHOR))]
+    for change in changes:
+        for code, message in _without_look_ups(context, change):
+            yield ChangeWarning(code, message, change.key.service)
+        if revived := await _revived_keys(context, change):
+            yield ChangeWarning("key-revived", revived, change.key.service)
+    for group in dict.fromkeys(each.key.group for each in changes):
+        changed = {e.key.service: _document(e.after) for e in changes if e.key.group == group}
+        around, documents = _Surroundings(context, group), [*filter(None, changed.values())]
+        others = await around.related(documents, but=[*changed])
+        for warning in warnings.of_documents(documents, others, context.now_s):
+            yield warning
+        for document in documents:
+            async for code, message in around.mismatches(document):
+                yield ChangeWarning(code, message, DocumentName.of(document).item)
+
+
+def _document(version: ConfigVersion | None) -> RuleDocument | None:
+    return None if version is None else read_canonical(version.compiled).document
+
+
+def _without_look_ups(context: ReviewContext, change: ItemChange) -> Iterator[tuple[str, str]]:
+    before, after = _document(change.before), _document(change.after)
+    if after is not None:
+        yield from warnings.of_document(after, context.now_s)
+    changed_s = change.after.published_at_ms / 1000 if change.after and change.after.version else 0
+    if before and before.kind == "switch" and not 0 < changed_s < context.now_s - _SWITCH_SHOWN_S:
+        # They may have been turned on in an emergency, after the publisher's file was written.
+        kept = [rule.name for rule in after.rules if rule.on] if after else []
+        for rule in before.rules:
+            if rule.in_force(context.now_s) and rule.name not in kept:
+                name = rule.id if context.allows("config-read", change.key) else "that was on"
+                yield warnings.SWITCH_OFF, f"this turns off the switch {name}"
+
+
+async def _revived_keys(context: ReviewContext, change: ItemChange) -> str:
+    """Warn if a version brings back API keys that were revoked after its text was written."""
+    items, (_, group, name) = context.registry.configuration, change.key
+    after, present = _document(change.after), [*filter(None, [_document(change.before)])]
+    if not (after and change.after and (gained := gained_keys([after], present))):
+        return ""
+    revived: set[str] = set()
+    with suppress(NotFoundError):
+        for each in await items.history(name, group=group):
+            if each.deleted or each.audience or 0 < change.after.version <= each.version:
+                continue
+            if earlier := _document(await items.get(name, each.version, group=group)):
+                revived |= {gained[e].name for e in gained_keys([earlier], present) if e in gained}
+    names = ", ".join(sorted(revived))
+    return names and (
+        f"this makes revoked API keys of {names} valid again. If that is a mistake, remove them"
+        f" from {after.title} in your file, and apply it again"
+    )
+
+
+class _Surroundings:
+    """Looks up what the reader may see of one group. Lists are read once for all documents."""
+
+    def __init__(self, context: ReviewContext, group: str) -> None:
+        self._context, self._registry, self._group = context, context.registry, group
+        self._services: list[ServiceKey] | None = None
+        self._receivers: list[str] | None = None
+
+    async def related(
+        self, documents: Sequence[RuleDocument], but: Sequence[str]
+    ) -> list[RuleDocument]:
+        """Return the stored documents with which these are compared, except some items."""
+        store = RuleStore(self._registry, self._group)
+        wanted = dict.fromkeys(
+            place for each in documents for place in warnings.compared_with(each)
+        )
+        listed = await store.listed(*(service for service, _ in wanted)) if wanted else []
+        visible = (
+            each
+            for each in listed
+            if each.name[:2] in wanted and each.name.item not in but
+            if self._allows("config-read", each.name.item, store.group_of(each.name))
+        )
+        return [each.document for each in await store.read(visible) if each.document]
+
+    async def mismatches(self, document: RuleDocument) -> AsyncIterator[tuple[str, str]]:
+        """Yield the names and labels in a document that fit nothing that runs."""
+        service, now_s = document.service, self._context.now_s
+        selects = warnings.selects_instances(document, now_s)
+        for name in warnings.forwarded_to(document) if document.kind == "entry" else [service]:
+            if name == EVERY_SERVICE or not self._allows("read", name):
+                continue
+            if instances := await self._registry.get(name, group=self._group):
+                for each in warnings.of_instances(document, instances, now_s):
+                    yield each
+            # An outside host or a guarded block never has instances, so absence is no mistake.
+            elif (near := await self._near(name)) or selects or document.kind == "entry":
+                yield "unknown-service", warnings.unknown_service(name, near)
+        if service == EVERY_SERVICE and selects:
+            for each in warnings.of_instances(document, await self._anywhere(document), now_s):
+                yield each
+        alarms = [e for e in document.rules if isinstance(e, AlarmRule) and e.on and e.tell]
+        if alarms and self._allows("read", service):
+            for each in warnings.of_receivers(alarms, await self._known_receivers(service)):
+                yield each
+
+    def _allows(self, action: str, name: str, group: str = "") -> bool:
+        key = ServiceKey(self._registry.namespace, group or self._group, name)
+        return self._context.allows(action, key)
+
+    async def _visible_services(self) -> list[ServiceKey]:
+        if self._services is None:
+            keys = (each.key for each in await self._registry.services())
+            self._services = [each for each in keys if self._context.allows("read", each)]
+        return self._services
+
+    async def _near(self, name: str) -> list[str]:
+        return warnings.near_services(name, self._group, await self._visible_services())
+
+    async def _anywhere(self, document: RuleDocument) -> list[Instance]:
+        """Return the instances of a service that satisfies the document, or else of all."""
+        every: list[Instance] = []
+        for key in await self._visible_services():
+            instances = await self._registry.get(key.service, group=key.group)
+            if not any(warnings.of_instances(document, instances, self._context.now_s)):
+                return [*instances]
+            every += instances
+        return every
+
+    async def _known_receivers(self, service: str) -> list[str]:
+        if self._receivers is None:
+            query = json.dumps({"namespace": self._registry.namespace, "service": service})
+            request = pb.AlarmsRequest(request_json=query.encode())
+            answer = await self._registry.capability("telemetry").ask(
+                "alarms", request, pb.TelemetryQueryResponse, repeatable=True
+            )
+            self._receivers = [*json.loads(answer.answer_json)["receivers"]]
+        return self._receivers
