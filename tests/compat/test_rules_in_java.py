@@ -194,33 +194,11 @@ def test_dubbo_routes_testers_and_splits_the_rest(workshop: Workshop, consumer: 
     shows(partial(ends, consumer, "tester"), {V1, V2, GRAY})
 
 
-def test_dubbo_fails_only_if_the_route_says_so(workshop: Workshop, consumer: Program) -> None:
-    """A route to no instance rejects the matching calls with `fail`, and none without."""
-    route = "{match: {headers: {x-user: '*'}, rpc: example.Greeter/greet}, to: {version: v9}"
-    with workshop.rules("route", "greeter-provider", route + ", otherwise: fail}"):
-        shows(partial(ends, consumer, "tester"), {"rejected"})
-        shows(partial(ends, consumer, "plain"), {V1, V2, GRAY})
-        workshop.registry.configuration.publish(
-            "@greeter-provider/ssg-rules.route.yaml",
-            f"{{kind: route, service: greeter-provider, rules: [{route}}}]}}",
-        )
-        shows(partial(ends, consumer, "tester"), {V1, V2, GRAY})
-
-
 def test_dubbo_keeps_a_lane_apart(workshop: Workshop, consumer: Program) -> None:
     """Tagged calls reach the lane's members, and other calls the baseline."""
     with workshop.document("{kind: lane, name: gray, enter: [{at: gateway, share: 5%}]}"):
         shows(partial(ends, consumer, "gray"), {GRAY})
         shows(partial(ends, consumer, "plain"), {V1, V2})
-    shows(partial(ends, consumer, "plain"), {V1, V2, GRAY})
-
-
-def test_dubbo_obeys_a_switch(workshop: Workshop, consumer: Program) -> None:
-    """The named caller makes no call while the switch is on."""
-    with workshop.rules(
-        "switch", "greeter-provider", "{name: rush, on: true, match: {caller: greeter-*}}"
-    ):
-        shows(partial(ends, consumer, "plain"), {"rejected"})
     shows(partial(ends, consumer, "plain"), {V1, V2, GRAY})
 
 

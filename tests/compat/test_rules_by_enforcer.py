@@ -1,0 +1,182 @@
+"""Every enforcer is said to obey a field exactly where real calls show the field's effect.
+
+`PROBES=call.retry make compat` limits the run to the fields that match a regular expression.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import signal
+import time
+from contextlib import AsyncExitStack
+from functools import partial, reduce
+from typing import Any
+
+import probing_callers
+import pytest
+import yaml
+from probed_services import Trial, instances
+from programs import HAS_JAVA, ISOLATED
+from rule_probes import NEEDS, OUT_OF_REACH, PROBES, VARIANTS, WITHOUT_EFFECT, Probe
+from spring_programs import SpringSite, spring_site
+from support.nacos_clients import nacos_port
+from support.ports import free_port
+
+import ssgovern
+from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_text
+from ssgovern.capabilities.rules.enforcement.followers import unable_clients
+from ssgovern.capabilities.rules.enforcers.reports import ENFORCERS
+from ssgovern.capabilities.rules.enforcers.support import Enforcer
+from ssgovern.capabilities.rules.java.checking import left_out
+from ssgovern.capabilities.rules.language.fields import declared_fields
+from ssgovern.capabilities.rules.store import RuleStore
+
+pytestmark = pytest.mark.timeout(1_200)
+
+_AT_ONCE = 6
+_WITH_ZONES = ("call.balance.near", "call.balance.spill-at")
+_LAGGING, _WITHOUT_NODE = "limit.adaptive.loop-lag", "limit.alone"
+"""These two would disturb the others, so they come last."""
+
+
+def merged(one: Any, other: Any) -> Any:
+    if not (isinstance(one, dict) and isinstance(other, dict)):
+        return other
+    return one | {name: merged(one.get(name), each) for name, each in other.items()}
+
+
+def document(probe: Probe, service: str, *layers: str) -> CheckedDocument:
+    def rule(*texts: str) -> Any:
+        parts = (yaml.safe_load_all(f"{{{each}}}".replace("NAME", service)) for each in texts)
+        return reduce(merged, (each for some in parts for each in some))
+
+    rules = [rule(probe.earlier), rule(*layers)] if probe.earlier else [rule(*layers)]
+    own = (
+        {"name": service, **rules[0]}
+        if probe.kind == "lane"
+        else {"service": service, "rules": rules}
+    )
+    return check_text(json.dumps({"kind": probe.kind, **own}))
+
+
+class Run:
+    """The probes of one enforcer. Each has two services: one with its change, and one without."""
+
+    def __init__(self, enforcer: Enforcer, store: RuleStore) -> None:
+        self.enforcer, self.store = enforcer, store
+        self.probes = {
+            path: VARIANTS.get((enforcer.title, path), probe)
+            for path, probe in PROBES.items()
+            if re.search(os.environ.get("PROBES", ""), path)
+            and path not in OUT_OF_REACH[enforcer.title].split()
+        }
+        self.pairs = {e: (Trial(f"with{n}"), Trial(f"plain{n}")) for n, e in enumerate(self.probes)}
+        self.trials = {each.service: each for pair in self.pairs.values() for each in pair}
+        self.documents: dict[str, CheckedDocument] = {}
+        self.seen: dict[str, list[bool]] = {}
+        self._turns = asyncio.Semaphore(_AT_ONCE)
+
+    async def set_up(self, ports: dict[str, int]) -> None:
+        for path, probe in self.probes.items():
+            title = self.enforcer.title
+            needs = [
+                e for (of, start), e in NEEDS.items() if of == title and path.startswith(start)
+            ]
+            for trial, change in zip(self.pairs[path], (probe.change, ""), strict=True):
+                checked = document(probe, trial.service, *needs, probe.rule, change)
+                self.documents.setdefault(path, checked)
+                await self.store.publish(checked)
+                trial.add_instance = partial(self._register, trial, ports, path in _WITH_ZONES)
+                for name in "abc" if path in _WITH_ZONES else "ab":
+                    await trial.add_instance(name)
+
+    async def _register(
+        self, trial: Trial, ports: dict[str, int], has_zones: bool, name: str
+    ) -> None:
+        service, zone = trial.service, ("far" if name == "b" else "near") if has_zones else ""
+        register = partial(
+            self.store.registry.register, host="127.0.0.1", port=ports[name], zone=zone
+        )
+        await register(service, version=name, metadata={"of": service})
+        trial.instances.append(name)
+        if self.enforcer.title == "Dubbo":
+            url = {
+                "protocol": "dubbo",
+                "path": "p.S",
+                "interface": f"p.{service}",
+                "side": "provider",
+            }
+            url |= {"application": service, "application.version": name, "of": service}
+            await register(f"providers:p.{service}::", metadata=url | {"generic": "true"})
+
+    async def warm_up(self, trial: Trial) -> None:
+        """A caller fetches a service's rules and instances at its first call."""
+        async with self._turns:
+            await trial.call()
+
+    async def is_claimed(self, path: str) -> bool:
+        """Ask the node about a caller that it knows. Sentinel and Dubbo tell it nothing."""
+        changed, title = self.documents[path].document, self.enforcer.title
+        if title in ("Sentinel", "Dubbo"):
+            is_left_out = any(each.library == title for each in left_out([changed], time.time()))
+            return not (is_left_out or any(map(self.enforcer.gaps_in, changed.rules)))
+        return not await unable_clients(self.store, changed)
+
+    async def probe(self, path: str) -> None:
+        async with self._turns:
+            for each in self.pairs[path]:
+                each.arrivals.clear()
+            results = await asyncio.gather(*map(self.probes[path].check, self.pairs[path]))
+            self.seen[path] = [*map(bool, results)]
+
+
+async def disagreements(enforcer: Enforcer, spring: SpringSite, nacos: int) -> list[str]:
+    async with AsyncExitStack() as stack:
+        enter, node = stack.enter_async_context, spring.site.node
+        registry = await enter(ssgovern.connect(node.address, timeout=60, cache_dir=None))
+        run = Run(enforcer, RuleStore(registry))
+        served = await enter(instances(run.trials, is_grpc=enforcer.title == "gRPC"))
+        listed = {each: free_port() for each in served} if enforcer.title == "Dubbo" else served
+        await run.set_up(listed)
+        stage = probing_callers.Stage(spring, nacos, [*run.trials], served, listed)
+        send = await enter(probing_callers.CALLERS[enforcer.title](stage))
+        elsewhere = await enter(probing_callers.sdk(stage))
+        for each in run.trials.values():
+            each.send, each.call_elsewhere = (
+                send,
+                partial(elsewhere, each, {"x-trial": each.service}),
+            )
+        for _ in range(2):
+            await asyncio.gather(*map(run.warm_up, run.trials.values()))
+            await asyncio.sleep(3)
+        claimed = {path: await run.is_claimed(path) for path in run.probes}
+        await asyncio.gather(
+            *(run.probe(e) for e in run.probes if e not in (_LAGGING, _WITHOUT_NODE))
+        )
+        if _LAGGING in run.probes:
+            await run.probe(_LAGGING)
+        if _WITHOUT_NODE in run.probes:
+            os.kill(node.pid, signal.SIGSTOP)
+            stack.callback(os.kill, node.pid, signal.SIGCONT)
+            await run.probe(_WITHOUT_NODE)
+    return [
+        f"{path}: listed {enforcer.lists(path)}, enforced {claimed[path]}, checks {seen}"
+        for path, seen in run.seen.items()
+        if not enforcer.lists(path) == claimed[path] == (seen == [True, False])
+    ]
+
+
+def test_every_field_has_a_probe() -> None:
+    assert {*PROBES, *WITHOUT_EFFECT} == {*declared_fields()}
+
+
+@pytest.mark.parametrize("enforcer", ENFORCERS, ids=lambda each: each.title)
+def test_an_enforcer_obeys_exactly_what_it_lists(enforcer: Enforcer) -> None:
+    if enforcer.title in ("Starter", "Sentinel", "Dubbo") and not (HAS_JAVA and ISOLATED):
+        pytest.skip("needs Java and a network namespace")
+    with spring_site("--nacos-port", str(port := nacos_port())) as spring:
+        wrong = asyncio.run(disagreements(enforcer, spring, port))
+        assert not wrong, "\n".join([*wrong, *(each.said()[-2_000:] for each in spring.programs)])
