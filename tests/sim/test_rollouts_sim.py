@@ -200,28 +200,30 @@ class Story:
         self.wait(after_s)
         self.commands.append(("start", PLAN | plan))
 
-    def as_team(self, act: Any) -> None:
+    def as_team(self, act: Any) -> Any:
         """Run `act(registry)` in a process of its own, and let its effects arrive."""
         done = []
 
         async def team(runtime: SimRuntime) -> None:
             async with ssgovern.connect(self._seeds, runtime=runtime, timeout=60.0) as registry:
                 done.append(await act(registry))
+                await asyncio.Event().wait()
 
-        self.world.process(f"team{self.world.now:.0f}", team).start()
+        (process := self.world.process(f"team{self.world.now:.0f}", team)).start()
         self.until(lambda: done)
         self.wait(7.0)
+        return process
 
     def route(self, *rules: str) -> None:
         text = f"{{kind: route, service: orders, rules: [{', '.join(rules)}]}}"
         self.as_team(lambda e: e.configuration.publish(DocumentName("orders", "route").item, text))
 
-    def deploy(self, version: str, port: int) -> None:
-        """Start an instance that the pipeline does not manage, or replace the one at that port."""
+    def deploy(self, version: str, port: int) -> Any:
+        """Start an instance that the pipeline does not manage, and return its process."""
         self.running.setdefault(version, None)
         self.supervised[version] = 1
-        place = {"host": "127.0.0.9", "port": port, "ephemeral": False}
-        self.as_team(lambda e: e.register("orders", version=version, **place))
+        place = {"host": "127.0.0.9", "port": port}
+        return self.as_team(lambda e: e.register("orders", version=version, **place))
 
     def start_old_version(self) -> None:
         self.seen: Rollout | None = None
@@ -442,8 +444,7 @@ def test_a_team_deploys_first_behind_its_own_route(monkeypatch: pytest.MonkeyPat
     with story_of(monkeypatch, 10, 3) as story:
         story.start_old_version()
         story.route(pin)
-        for port in (1, 2):
-            story.deploy("v2", port)
+        first, _ = (story.deploy("v2", port) for port in (1, 2))
         story.commands.append(("start", PLAN | {"steps": [10, "confirm"]}))
         story.reach("held")
         assert 0 < story.calls["v2"] < 0.15 * story.calls["v1"]
@@ -456,7 +457,8 @@ def test_a_team_deploys_first_behind_its_own_route(monkeypatch: pytest.MonkeyPat
         assert story.calls_in(5.0) == {"v3"}
         story.request = PlainRequest()
 
-        story.deploy("v3", 1)
+        first.kill()
+        story.until(lambda: story.notices)
         assert story.calls_in(10.0) == {"v2", "v3"}
         [notice] = story.notices
         assert "the instances of v2 are being replaced" in notice
