@@ -84,11 +84,12 @@ async def _play(asked: argparse.Namespace, place: Place) -> list[EventResult]:
         fleet = Fleet(installation)
         run = CompanyRun(Company(asked.size), fleet, place, start, asked.watch)
         await run.set_up()
+        await run.arrive(asked.port, asked.arrivals)
+        # They join last, so that what they lose is due to the events.
         real = RealClients(fleet, asked.real.resolve()) if asked.real else None
         if real is not None:
             start(real.run())
             await real.until_current()
-        await run.arrive(asked.port, asked.arrivals)
         for event in asked.events:
             await EVENTS[event](run)
             if real is not None:
