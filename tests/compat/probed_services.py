@@ -80,8 +80,10 @@ class Trial:
         first = next(self._numbers)
         await self.steadily(seconds)
         last, gaps = next(self._numbers), []
+        # A retry goes even to an ejected instance.
+        chosen = {int(each.call): each.instance for each in reversed(self.arrivals) if each.call}
         for instance in "ab":
-            own = sorted(int(e.call) for e in self.arrivals if e.instance == instance and e.call)
+            own = sorted(call for call, name in chosen.items() if name == instance)
             gaps += (later - each for each, later in itertools.pairwise([first, *own, last]))
         return max(gaps) / 20 if max(gaps) > 24 else 0
 

@@ -8,7 +8,7 @@ import random
 import subprocess
 import zipfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -19,11 +19,12 @@ import httpx
 from pages import INSTALLED
 from probed_services import CODES, Reply, Trial
 from programs import is_listening
-from spring_programs import START_S, SpringSite, routes_of
+from spring_programs import SpringSite, routes_of
 from support.ports import free_port
 from support.waiting import wait_until
 
 import ssgovern
+from ssgovern.capabilities.rules.sdk.governor import governor_of
 
 Send = Callable[[Trial, dict[str, str]], Awaitable[Reply]]
 _PATH = "/p.S/Get"
@@ -45,7 +46,8 @@ async def sdk(stage: Stage) -> AsyncIterator[Send]:
 
     async def send(trial: Trial, headers: dict[str, str]) -> Reply:
         try:
-            response = await http.get(f"http://{trial.service}{_PATH}?q=a", headers=headers)
+            with ssgovern.lane(trial.lane) if trial.lane else nullcontext():
+                response = await http.get(f"http://{trial.service}{_PATH}?q=a", headers=headers)
         except httpx.TransportError as error:
             return Reply(502, repr(error))
         return Reply(response.status_code, response.text)
@@ -57,6 +59,7 @@ async def sdk(stage: Stage) -> AsyncIterator[Send]:
         ) as registry,
         ssgovern.httpx.client(registry, timeout=30) as http,
     ):
+        governor_of(registry).identify("web", {"zone": "near"})
         yield send
 
 
@@ -67,7 +70,7 @@ async def _through(port: int, said: Callable[[], str]) -> AsyncIterator[Send]:
         async with http.get(url, headers=headers | host, allow_redirects=False) as response:
             return Reply(response.status, await response.text())
 
-    await asyncio.to_thread(wait_until, partial(is_listening, port), said, START_S)
+    await asyncio.to_thread(wait_until, partial(is_listening, port), lambda: said()[-2_000:], 150)
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http:
         yield send
 
@@ -81,11 +84,13 @@ async def envoy(stage: Stage) -> AsyncIterator[Send]:
 
 @asynccontextmanager
 async def grpc_library(stage: Stage) -> AsyncIterator[Send]:
-    script = 'echo "bootstrap $GRPC_XDS_BOOTSTRAP"; exec sleep 3600'
+    script = 'echo "bootstrap $GRPC_XDS_BOOTSTRAP_CONFIG"; exec sleep 3600'
     options = "--xds", "--zone", "near", "--host", "127.0.0.1", "--port", stage.served["a"]
     agent = stage.spring.site.start("run", "web", *options, "--", "sh", "-c", script)
     await asyncio.to_thread(agent.says, "bootstrap ")
-    os.environ["GRPC_XDS_BOOTSTRAP"] = agent.said().partition("bootstrap ")[2].split()[0]
+    os.environ["GRPC_XDS_BOOTSTRAP_CONFIG"] = (
+        agent.said().partition("bootstrap ")[2].splitlines()[0]
+    )
 
     async def send(trial: Trial, headers: dict[str, str]) -> Reply:
         call = channels[trial.service].unary_unary(_PATH)
@@ -96,7 +101,7 @@ async def grpc_library(stage: Stage) -> AsyncIterator[Send]:
             return Reply(statuses.get(error.code(), 502), error.details() or "")
 
     async with AsyncExitStack() as stack:
-        stack.callback(os.environ.pop, "GRPC_XDS_BOOTSTRAP")
+        stack.callback(os.environ.pop, "GRPC_XDS_BOOTSTRAP_CONFIG")
         channels = {
             each: await stack.enter_async_context(grpc.aio.insecure_channel(f"xds:///{each}"))
             for each in stage.services

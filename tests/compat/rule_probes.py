@@ -329,6 +329,7 @@ NEEDS = {
 }
 """What a rule needs to meet an enforcer's conditions."""
 VARIANTS = {
+    ("Sentinel", "breaker.longest"): breaker("longest: 1m", "longest: 2s", flaky(pauses)),
     ("Dubbo", "call.balance.by"): Probe("call", _RANDOM, "balance: {by: round-robin}", alternates),
     ("Dubbo", "call.retry.attempts"): Probe(
         "call", "attempt-timeout: 1s", "retry: {attempts: 1}", scripted(attempts(1), _SLOW)
@@ -338,7 +339,7 @@ VARIANTS = {
 OUT_OF_REACH = {
     "SDK": "match.rpc match.ip",
     "Envoy": "match.rpc match.ip",
-    "gRPC": "match.query match.ip",
+    "gRPC": "match.query match.ip call.retry.methods",
     "Starter": "match.rpc match.ip",
     "Sentinel": "order match.method match.path match.rpc match.headers match.query match.cookies"
     " breaker.failure.status breaker.failure.errors",

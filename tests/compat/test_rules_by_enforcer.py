@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import os
 import re
@@ -18,7 +19,7 @@ from typing import Any
 import probing_callers
 import pytest
 import yaml
-from probed_services import Trial, instances
+from probed_services import Reply, Trial, instances
 from programs import HAS_JAVA, ISOLATED
 from rule_probes import NEEDS, OUT_OF_REACH, PROBES, VARIANTS, WITHOUT_EFFECT, Probe
 from spring_programs import SpringSite, spring_site
@@ -105,17 +106,17 @@ class Run:
         if self.enforcer.title == "Dubbo":
             url = {
                 "protocol": "dubbo",
-                "path": "p.S",
+                "path": f"p.{service}",
                 "interface": f"p.{service}",
                 "side": "provider",
             }
             url |= {"application": service, "application.version": name, "of": service}
             await register(f"providers:p.{service}::", metadata=url | {"generic": "true"})
 
-    async def warm_up(self, trial: Trial) -> None:
+    async def warm_up(self, trial: Trial) -> Reply:
         """A caller fetches a service's rules and instances at its first call."""
         async with self._turns:
-            await trial.call()
+            return await trial.call()
 
     async def is_claimed(self, path: str) -> bool:
         """Ask the node about a caller that it knows. Sentinel and Dubbo tell it nothing."""
@@ -150,8 +151,9 @@ async def disagreements(enforcer: Enforcer, spring: SpringSite, nacos: int) -> l
                 partial(elsewhere, each, {"x-trial": each.service}),
             )
         for _ in range(2):
-            await asyncio.gather(*map(run.warm_up, run.trials.values()))
+            replies = await asyncio.gather(*map(run.warm_up, run.trials.values()))
             await asyncio.sleep(3)
+        assert any(each.status == 200 for each in replies), replies[-1].text
         claimed = {path: await run.is_claimed(path) for path in run.probes}
         await asyncio.gather(
             *(run.probe(e) for e in run.probes if e not in (_LAGGING, _WITHOUT_NODE))
@@ -177,6 +179,8 @@ def test_every_field_has_a_probe() -> None:
 def test_an_enforcer_obeys_exactly_what_it_lists(enforcer: Enforcer) -> None:
     if enforcer.title in ("Starter", "Sentinel", "Dubbo") and not (HAS_JAVA and ISOLATED):
         pytest.skip("needs Java and a network namespace")
-    with spring_site("--nacos-port", str(port := nacos_port())) as spring:
+    with spring_site() as spring:
+        spring.restart_node("--nacos-port", str(port := nacos_port()))
         wrong = asyncio.run(disagreements(enforcer, spring, port))
-        assert not wrong, "\n".join([*wrong, *(each.said()[-2_000:] for each in spring.programs)])
+    gc.collect()  # gRPC's thread ends with its last object.
+    assert not wrong, "\n".join(wrong)

@@ -9,21 +9,27 @@ import org.apache.dubbo.config.ServiceConfig;
 import org.apache.dubbo.config.bootstrap.DubboBootstrap;
 import org.apache.dubbo.rpc.RpcContext;
 import org.apache.dubbo.rpc.RpcException;
-import org.apache.dubbo.rpc.model.FrameworkModel;
 import org.apache.dubbo.rpc.service.GenericService;
 
 /**
  * A consumer of the interfaces p.SERVICE, and providers that pass the calls on. The test registers
- * those under every interface. Arguments: PORT NACOS PROVIDER_PORT:INSTANCE_PORT...
+ * those under each application. Arguments: PORT NACOS PROVIDER_PORT:INSTANCE_PORT...
  */
 public class DubboCaller {
+  static final Map<Integer, String> INSTANCES = new HashMap<>();
+
   public static void main(String[] arguments) throws Exception {
-    for (int i = 2; i < arguments.length; i++) {
-      provide(arguments[i].split(":"));
-    }
     RegistryConfig registry = new RegistryConfig("nacos://" + arguments[1]);
     registry.setUseAsMetadataCenter(false);
-    DubboBootstrap.getInstance().application(application("web")).registry(registry).start();
+    DubboBootstrap dubbo = DubboBootstrap.getInstance().application(application());
+    for (int i = 2; i < arguments.length; i++) {
+      String[] ports = arguments[i].split(":");
+      ProtocolConfig protocol = new ProtocolConfig("dubbo", Integer.parseInt(ports[0]));
+      protocol.setId(ports[0]);
+      dubbo.protocol(protocol);
+      INSTANCES.put(protocol.getPort(), ports[1]);
+    }
+    dubbo.registry(registry).start();
     Map<String, GenericService> references = new ConcurrentHashMap<>();
     Relay.serve(
         arguments[0],
@@ -46,8 +52,8 @@ public class DubboCaller {
         });
   }
 
-  static ApplicationConfig application(String name) {
-    ApplicationConfig application = new ApplicationConfig(name);
+  static ApplicationConfig application() {
+    ApplicationConfig application = new ApplicationConfig("web");
     application.setQosEnable(false);
     application.setEnableFileCache(false);
     application.setRegisterMode("interface");
@@ -55,24 +61,27 @@ public class DubboCaller {
   }
 
   static synchronized GenericService refer(String service) {
+    provide("p." + service);
     ReferenceConfig<GenericService> reference = new ReferenceConfig<>();
     reference.setInterface("p." + service);
     reference.setGeneric("true");
+    reference.setScope("remote");
     reference.setCheck(false);
     reference.setTimeout(20_000);
     reference.setParameters(new HashMap<>(Map.of("zone", "near")));
     return reference.get();
   }
 
-  static void provide(String[] ports) {
+  static void provide(String name) {
     ServiceConfig<GenericService> service = new ServiceConfig<>();
-    service.setInterface("p.S");
-    service.setRef((method, types, values) -> Relay.forward(ports[1], values[0], values[1]));
-    DubboBootstrap.newInstance(new FrameworkModel())
-        .application(application("provider"))
-        .registry(new RegistryConfig(RegistryConfig.NO_AVAILABLE))
-        .protocol(new ProtocolConfig("dubbo", Integer.parseInt(ports[0])))
-        .service(service)
-        .start();
+    service.setInterface(name);
+    service.setScope("remote");
+    service.setRegistry(new RegistryConfig(RegistryConfig.NO_AVAILABLE));
+    service.setRef(
+        (method, types, values) -> {
+          String port = INSTANCES.get(RpcContext.getServiceContext().getLocalPort());
+          return Relay.forward(port, values[0], values[1]);
+        });
+    service.export();
   }
 }

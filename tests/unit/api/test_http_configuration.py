@@ -288,6 +288,7 @@ def test_several_items_are_published_as_one(site: Site) -> None:
     assert made.status_code == 201, made.text
     assert made.json() == {
         "name": "one",
+        "review": [],
         "items": [
             {"name": "limits.json", "version": 1, "before": None, "deleted": False},
             {"name": "orders.yaml", "version": 2, "before": 1, "deleted": False},

@@ -17,6 +17,7 @@ from ssgovern.api.http.sign_on.provider import FlowSecrets, Provider
 from ssgovern.controller import access
 from ssgovern.errors import UnauthenticatedError, UnavailableError
 from ssgovern.node.config import values
+from ssgovern.service.roles import BUILT_IN
 
 ISSUER = "https://id.example"
 KEY = ECKey.generate_key("P-256", {"kid": "a"})
@@ -134,7 +135,7 @@ def test_a_login_removes_only_the_expired_tokens_of_that_person() -> None:
         for number, (owner, until_ms) in enumerate([("bob", 1), ("bob", 9), ("ann", 1), ("bob", 9)])
     )
     state = access.AccessState(users, {each.id: each for each in (old, live, other)})
-    change = access.decide_access(state, access.AddToken(new), 5).change
+    change = access.decide_access(state, access.AddToken(new), 5, BUILT_IN).change
     assert change is not None
     assert change.removed_tokens == (old.id,)
 

@@ -14,9 +14,6 @@ from test_access_native import command, new_token, set_up, who
 import ssgovern
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
-from ssgovern.capabilities.rules.enforcement.followers import (
-    followers_of,
-)
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import PermissionDeniedError
@@ -60,7 +57,7 @@ def test_no_grant_opens_the_native_port(pattern: str) -> None:
                     store.items("ssg-", search="silent"),
                     store.groups(),
                     store.proposals(),
-                    followers_of(store, NAME),
+                    store.followers(NAME),
                     store.publish(NAME, "mine"),
                     store.publish(f"{NAME}.schema.json", "false"),
                     store.check(NAME, "mine"),

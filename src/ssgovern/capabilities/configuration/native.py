@@ -64,7 +64,7 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
     target = "/".join(name)
     action = "delete" if request.version.deleted else "publish"
     accepted_as = "propose" if service.is_protected(name) and not request.approved else action
-    answer = partial(_answer_publish, call, name, target, accepted_as)
+    answer = partial(_answer_publish, call, name, target, accepted_as, draft.has_trial)
     call.propose(partial(service.publish, request, draft), answer, target, action=action)
     # The log entry has its own copy of the content, so free the request now instead of holding it
     # until the commit.
@@ -76,11 +76,12 @@ def _answer_publish(
     name: ServiceKey,
     target: str,
     action: str,
+    had_trial: bool,
     proposal: Proposal,
     outcome: Outcome,
 ) -> pb.PublishConfigResponse:
     response = published(proposal, outcome)
-    response.may_warn = may_warn(name, response.version)
+    response.may_warn = had_trial or may_warn(name, response.version)
     if not outcome.instance_revision:
         changes = partial(call.service.changes_of, name, outcome)
         call.note(target, action=action, changes=changes)

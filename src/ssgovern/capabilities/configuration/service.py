@@ -84,6 +84,7 @@ class VersionDraft(NamedTuple):
     """The log entry; the version is in its `published` field."""
     validation: Validation | None
     """The syntax and schema check, if any, that the caller must run before proposing the entry."""
+    has_trial: bool = False
 
 
 class Resealing(NamedTuple):
@@ -149,11 +150,11 @@ class ConfigService:
         needs_newest = sent.HasField("keep") or INVALID_AS in version.labels
         if needs_newest and item is not None and (newest := item.decoded(item.last)):
             copy_kept(sent.keep, newest, version)
-        other = items.get(counterpart)
+        other, has_trial = items.get(counterpart), item is not None and TRIAL in item.documents
         claim = claim_on(key.service)
         is_plain = version.type == "text" and claim is None and not key.service.endswith(SCHEMA)
         if other is None and is_plain:
-            return VersionDraft(location, shard, entry, None)
+            return VersionDraft(location, shard, entry, None, has_trial)
         compared_with = None if other is None else other.present
         if compared_with is not None:
             published.compared_with = compared_with.version
@@ -161,7 +162,7 @@ class ConfigService:
             validation = self._validation(request, location, version, compared_with, now_ms)
         else:
             validation = self._compilation(claim, request, location, version, compared_with)
-        return VersionDraft(location, shard, entry, validation)
+        return VersionDraft(location, shard, entry, validation, has_trial)
 
     def _compilation(
         self,
@@ -291,7 +292,7 @@ class ConfigService:
         If the item is protected, the version is not published until a second person approves it.
         """
         self._finish(request, draft)
-        location, shard, entry, _ = draft
+        location, shard, entry, *_ = draft
         if self.is_protected(location.name) and not request.approved:
             entry.published.person = person_of(entry.published.version.author)
             entry = pb.ConfigEntry(proposed=entry.published)

@@ -11,10 +11,15 @@ from contextlib import suppress
 
 from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
-from ssgovern.capabilities.rules.checking import warnings
+from ssgovern.capabilities.rules.checking import hazards, warnings
 from ssgovern.capabilities.rules.checking.documents import gained_keys
 from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, AlarmRule, RuleDocument
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    AlarmRule,
+    EntryRule,
+    RuleDocument,
+)
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
 from ssgovern.errors import NotFoundError
@@ -97,9 +102,7 @@ class _Surroundings:
     ) -> list[RuleDocument]:
         """Return the stored documents with which these are compared, except some items."""
         store = RuleStore(self._registry, self._group)
-        wanted = dict.fromkeys(
-            place for each in documents for place in warnings.compared_with(each)
-        )
+        wanted = dict.fromkeys(place for each in documents for place in hazards.compared_with(each))
         listed = await store.listed(*(service for service, _ in wanted)) if wanted else []
         visible = (
             each
@@ -113,12 +116,20 @@ class _Surroundings:
         """Yield the names and labels in a document that fit nothing that runs."""
         service, now_s = document.service, self._context.now_s
         selects = warnings.selects_instances(document, now_s)
+        entries = [each for each in document.rules if isinstance(each, EntryRule)]
+        # A reader who is kept from other teams' consumers must reckon with them.
+        if entries and not self._allows("config-read", DocumentName(service, "consumer").item):
+            for each in warnings.worded(hazards.of_shared_keys(entries)):
+                yield each
         for name in warnings.forwarded_to(document) if document.kind == "entry" else [service]:
             if name == EVERY_SERVICE or not self._allows("read", name):
                 continue
             if instances := await self._registry.get(name, group=self._group):
                 for each in warnings.of_instances(document, instances, now_s):
                     yield each
+                for entry in (e for rule in entries for e in rule.branches if e.forward == name):
+                    for each in warnings.worded(hazards.of_target(entry, name, instances)):
+                        yield each
             # An outside host or a guarded block never has instances, so absence is no mistake.
             elif (near := await self._near(name)) or selects or document.kind == "entry":
                 yield "unknown-service", warnings.unknown_service(name, near)

@@ -12,7 +12,7 @@ import pytest
 from support.foreign import GUARDED, Served
 from support.nacos_clients import NacosClient, connected, with_nacos
 
-from ssgovern.capabilities.configuration.commands.output import warn_of_unselected_nacos_clients
+from ssgovern import Audience
 from ssgovern.capabilities.nacos import doctor
 from ssgovern.capabilities.rules.commands.statuses import unread_by_sentinel
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
@@ -110,9 +110,7 @@ def test_clients_are_named_by_their_service(tmp_path: Path) -> None:
     with_nacos(tmp_path, body)
 
 
-def test_a_trial_by_port_warns_of_nacos_clients(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_a_trial_by_port_warns_of_nacos_clients(tmp_path: Path) -> None:
     """Regression: `--to HOST:PORT` reached no Nacos client, and nothing said so."""
 
     async def body(served: Served) -> None:
@@ -120,11 +118,9 @@ def test_a_trial_by_port_warns_of_nacos_clients(
         await store.publish("orders.yaml", "a: 1")
         async with connected(served.ports["nacos"]) as client:
             await listen(client, dataId="orders.yaml", group="DEFAULT_GROUP")
-            followers = (await store.followers("orders.yaml")).subscribers
-        capsys.readouterr()
-        warn_of_unselected_nacos_clients(["10.0.0.9:80", "127.0.0.1", "127.0.0.1:80"], followers)
-        assert "--to" not in capsys.readouterr().err
-        warn_of_unselected_nacos_clients(["127.0.0.1:80"], followers)
-        assert "use --to 127.0.0.1\n" in capsys.readouterr().err
+            for names, codes in (["127.0.0.1"], []), ([], ["trial-misses-nacos"]):
+                audience = Audience(names=("10.0.0.9:80", "127.0.0.1:80", *names))
+                made = await store.publish("orders.yaml", "a: 2", audience=audience)
+                assert [each.code for each in made.warnings] == codes
 
     with_nacos(tmp_path, body)

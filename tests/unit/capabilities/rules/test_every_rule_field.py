@@ -158,8 +158,8 @@ def test_every_rule_has_a_sentence_and_labels(kind: str, rule: forms.Plain) -> N
         (
             "limit",
             {"rate": "5/min"},
-            "At most 5 requests a minute in each instance.",
-            "每分钟最多 5 个请求（每个实例单独计算）。",
+            "At most 5 requests a minute in each process.",
+            "每分钟最多 5 个请求（每个进程单独计算）。",
         ),
         (
             "alarm",

@@ -35,7 +35,7 @@ CASES = [
     ("route", "match: {rpc: [a.B/*, '!a.B/C'], lane: gray}, fault: {answer: {}}", "", ""),
     ("lane", "name: gray, enter: [{at: web}]", "", "enter"),
     ("switch", "name: a, 'on': true, fallback: cheap", "fallback", "fallback"),
-    ("call", "timeout: 1s, match: {rpc: a.B/C}, retry: {attempts: 3}", "", ""),
+    ("call", "timeout: 1s, match: {rpc: a.B/C}, retry: {attempts: 3}", "rpc-retry", ""),
     (
         "call",
         "attempt-timeout: 1s, retry: {'on': [reset], budget: 5%}",

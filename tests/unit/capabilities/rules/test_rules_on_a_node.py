@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 from support.nodes import Stage, config_of, run_world, serving
@@ -12,6 +13,9 @@ from support.waiting import until
 
 import ssgovern
 from ssgovern import limits
+from ssgovern.capabilities.configuration.review.changes import ReviewContext
+from ssgovern.capabilities.configuration.review.warnings import review
+from ssgovern.capabilities.configuration.sdk.review import reviewed
 from ssgovern.capabilities.configuration.sdk.values import Audience
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.enforcement.followers import (
@@ -32,6 +36,7 @@ from ssgovern.service import push
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb.configuration_pb2 import ReviewConfigRequest
 
 ORDERS = ServiceKey("default", "default", "orders")
 ITEM = "@orders/ssg-rules.route.yaml"
@@ -293,14 +298,28 @@ def test_clients_that_cannot_obey_are_named(monkeypatch: pytest.MonkeyPatch) -> 
     with_node(body)
 
 
-def test_warnings_quote_labels_only_to_readers_of_the_service() -> None:
-    """The right to publish rules does not reveal a service's instances."""
+def test_a_review_keeps_to_its_readers_rights_and_to_its_time() -> None:
+    """The right to publish rules reveals no instances, and a hanging look-up only cuts it short."""
 
     async def body(_stage: Stage, _connect: Connect, admin: ssgovern.Registry) -> None:
+        async def codes(registry: Any, *rights: str) -> list[str]:
+            context = ReviewContext(
+                registry, lambda right, _: right in rights, "", cast("Any", None), 0
+            )
+            return [each.code for each in (await review(context, request)).warnings]
+
         await admin.register("orders", host="127.0.0.2", port=1, version="v1")
-        store, document = RuleStore(admin), check_text(route("to: {version: v2}")).document
-        [warning] = await store.warnings(document, 0.0, ORDERS.__eq__)
-        assert warning.endswith("Instances have version=v1")
-        assert await store.warnings(document, 0.0, ORDERS.__ne__) == []
+        checked = check_text(route("to: {version: v2}, sticky: ip"))
+        asked = reviewed("default", checked.name.item, checked.text.encode())
+        request = ReviewConfigRequest(items=[asked], patience_ms=1_000)
+        assert await codes(admin, "config-publish", "read") == ["ip-at-caller", "no-instance"]
+        assert await codes(admin, "config-publish") == ["ip-at-caller"]
+        assert await codes(admin) == []
+        hanging = SimpleNamespace(namespace="default", configuration=admin.configuration)
+        hanging.get = lambda *_, **__: asyncio.Event().wait()
+        assert await codes(hanging, "config-publish", "read") == [
+            "ip-at-caller",
+            "review-incomplete",
+        ]
 
     with_node(body)

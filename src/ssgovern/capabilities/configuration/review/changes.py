@@ -18,6 +18,8 @@ class ItemChange(NamedTuple):
     before: ConfigVersion | None
     after: ConfigVersion | None
     """Its number is 0 if it has not been published."""
+    trial: ConfigVersion | None = None
+    """The version that was on trial before."""
 
 
 class ReviewContext(NamedTuple):

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from hashlib import sha256
 
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
@@ -66,8 +67,13 @@ async def warnings_of(
     context: ReviewContext, changes: Sequence[ItemChange]
 ) -> AsyncIterator[ChangeWarning]:
     """Yield the warnings about changes that are made together."""
-    for key, _, after in changes:
+    for key, _, after, trial in changes:
         if after is not None:
+            if trial is not None and _drops(after, trial):
+                message = (
+                    f"this ends the trial of version {trial.version} of {key.service}, and drops it"
+                )
+                yield ChangeWarning("trial-dropped", message, key.service)
             async for code, message in _of_any_item(context, key, after):
                 yield ChangeWarning(code, message, key.service)
     for capability in capabilities().values():
@@ -85,8 +91,6 @@ async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange 
     sent, may_read = asked.version, context.allows("config-read", key)
     if not (may_read or context.allows("config-publish", key)):
         return None
-    if not (sent.version or may_warn(key, sent)):
-        return None
 
     async def read(number: int) -> ConfigVersion | None:
         with suppress(NotFoundError):
@@ -95,13 +99,16 @@ async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange 
         return None
 
     before = None if sent.version == 1 else await read(sent.version and sent.version - 1)
+    trial = before if before is not None and before.audience is not None else None
+    if before is not None and not sent.version:
+        trial = await context.registry.configuration.trial(key.service, group=key.group)
     while before is not None and before.audience is not None:
         before = await read(before.version - 1)
     if number := sent.version or sent.restores:
         after = await read(number)
         if after is None or not (may_read or after.author == context.reader):
             return None
-        after = replace(after, version=sent.version)
+        after = replace(after, version=sent.version, restores=sent.restores or after.restores)
     else:
         is_secret = sent.secret or (before is not None and before.secret)
         content, compiled = None if is_secret else sent.content, b""
@@ -114,9 +121,14 @@ async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange 
             else:
                 compiled = compile_(key, content, ())
         after = replace(version_from_wire(sent), content=content, compiled=compiled)
-    return ItemChange(
-        key, *(None if each is None or each.deleted else each for each in (before, after))
-    )
+    before, after = (None if each is None or each.deleted else each for each in (before, after))
+    return ItemChange(key, before, after, trial)
+
+
+def _drops(after: ConfigVersion, trial: ConfigVersion) -> bool:
+    """Whether a version ends a trial by the way. Promoting and abandoning restore a version."""
+    is_same = sha256(after.content).hexdigest() == trial.checksum if after.content else True
+    return not (after.audience or after.restores or is_same)
 
 
 async def _of_any_item(

@@ -269,7 +269,8 @@ def _ejection(breaker: model.BreakerRule) -> Resource:
         "max_ejection_time": duration(max(breaker.longest_s, breaker.open_for_s)),
         "max_ejection_percent": int(100 * breaker.never_more_than),
         "enforcing_success_rate": 0,
-        "enforcing_failure_percentage": 100 * (when.ratio is not None),
+        # gRPC would eject one instance even at a maximum of 0 %.
+        "enforcing_failure_percentage": 100 if when.ratio and breaker.never_more_than else 0,
         # gRPC ejects only above the threshold, which 100 % could never be.
         "failure_percentage_threshold": min(99, max(1, round(100 * (when.ratio or 1.0)))),
         "failure_percentage_request_volume": when.of_at_least,

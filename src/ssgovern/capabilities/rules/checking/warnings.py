@@ -12,6 +12,7 @@ from difflib import get_close_matches
 from itertools import pairwise
 
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
+from ssgovern.capabilities.rules.checking import hazards
 from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.items import DocumentName
@@ -63,6 +64,7 @@ def of_document(document: model.RuleDocument, now_s: float) -> Warnings:
                     "literal-path",
                     f"{rule.id}: {path} is matched literally. For a parameter, write {{name}}",
                 )
+        yield from worded(hazards.of_rule(rule))
         if _reads_ip_at_caller(rule):
             yield (
                 "ip-at-caller",
@@ -73,9 +75,9 @@ def of_document(document: model.RuleDocument, now_s: float) -> Warnings:
             )
 
 
-def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
-    """Return the service and the kind of the documents that `of_documents` needs beside one."""
-    return [(document.service, "entry")] if document.kind == "entry" else []
+def worded(dangers: Iterable[hazards.Hazard]) -> Warnings:
+    """Yield a warning for each hazard that is not intended."""
+    return ((each.code, each.message) for each in hazards.unintended(dangers))
 
 
 def of_documents(
@@ -83,8 +85,12 @@ def of_documents(
 ) -> Iterator[ChangeWarning]:
     """Yield the warnings that arise between documents. `others` do not change."""
     items = {each.title: DocumentName.of(each).item for each in (*documents, *others)}
+    every = [*documents, *others]
+    for document in documents:
+        for code, message in worded(hazards.beside(document, every)):
+            yield ChangeWarning(code, message, items[document.title])
     for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
-        rules = model.RuleSet.of((e for e in (*documents, *others) if e.service == gateway), now_s)
+        rules = model.RuleSet.of((e for e in every if e.service == gateway), now_s)
         for entry, message in exposures(rules.entries):
             yield ChangeWarning("open-entry", message, items[entry.document])
 

@@ -26,7 +26,7 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
-from ssgovern.capabilities.rules.console import canaries, form_view, forms, placing
+from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import written_rules
@@ -372,6 +372,7 @@ async def _wanted(
         index = position - 1 if found.version == began else rules.index(before)
         rules[index] = rule
     else:
+        rule = defaults.of_new_rule(name.kind, rule)
         rules.insert(index := placing.index_for(data, rule), rule)
     return {**head, "rules": rules}, index
 

@@ -180,6 +180,7 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
         _PATH._replace(example="/orders/*", existing=""),
         RuleField("strip", ("strip",), example="/api"),
         HOSTS,
+        RuleField("size", ("max-body",), example="10MB"),
         RuleField("keys", ("auth", "keys"), "section", "false"),
         *_group("requests", _METHOD, _HEADERS),
         *_group(
@@ -192,7 +193,6 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
         ),
         *_group(
             "forwarding",
-            RuleField("size", ("max-body",), example="10MB"),
             RuleField("wait", ("timeout",), example="30s"),
             RuleField("back", ("rewrite-back",), "flag", "false"),
             RuleField("affinity", ("sticky",), "flag", "false"),

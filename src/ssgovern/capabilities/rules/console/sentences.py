@@ -25,7 +25,7 @@ _KEYS = {
     "cookie": ("value of the cookie {}", "Cookie {} 的值"),
 }
 _ENFORCERS = {
-    "callee": ("instance", "实例"),
+    "callee": ("process", "进程"),
     "caller": ("caller", "调用方进程"),
     "gateway": ("gateway", "网关"),
 }
@@ -221,7 +221,9 @@ class _Writer:
             each = self._time(rule.attempt_timeout_s)
             yield w(f"give each attempt {each}", f"每次尝试最多 {each}")
         if (retry := rule.retry) and retry.attempts > 1:
-            n, causes, methods = retry.attempts - 1, self._list(retry.on), self._list(retry.methods)
+            on = [each for each in retry.on if each != "timeout" or rule.attempt_timeout_s]
+            causes = self._list(on) or w("nothing", "（无）")
+            n, methods = retry.attempts - 1, self._list(retry.methods)
             times = "once" if n == 1 else f"up to {n} times"
             yield w(
                 f"retry {times} on {causes} (methods {methods})",

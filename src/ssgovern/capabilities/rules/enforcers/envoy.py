@@ -75,8 +75,17 @@ ENVOY = Enforcer(
             "an attempt that times out is retried if a reset is",
             _splits_resets,
         ),
+        Gap(
+            "rpc-retry",
+            "call.retry",
+            "a gRPC call is retried only if `methods` has POST",
+            lambda r: (
+                r.match.rpc and r.retry and r.retry.attempts > 1 and "POST" not in r.retry.methods
+            ),
+        ),
     ),
     {
+        "call.retry.methods": ("gRPC needs POST", "gRPC 须包含 POST"),
         "match.ip": ("At the gateway, and for incoming requests", "用于网关和收到的请求"),
         "call.retry.on": ("`timeout` goes with `reset`", "`timeout` 随 `reset` 生效"),
         "call.balance.by": ("`weighted-random` is round robin", "`weighted-random` 为加权轮询"),

@@ -32,6 +32,11 @@ def _has_strategy(rule: model.CallRule) -> bool:
     return rule.balance.by in ("least-loaded", "hash")
 
 
+def _excludes_post(rule: model.CallRule) -> bool:
+    methods = (rule.retry or model.RetryPolicy()).methods
+    return "POST" not in methods and methods != model.RetryPolicy().methods
+
+
 _PREFIXES = "Only `text` and `text*`", "仅限 `text` 和 `text*`"
 _CODE = "Only an error code", "只有错误码"
 GRPC = Enforcer(
@@ -79,6 +84,7 @@ GRPC = Enforcer(
             "it balances by round robin",
             _has_strategy,
         ),
+        Gap("methods", "call.retry.methods", "the named calls are retried anyway", _excludes_post),
         Gap("warmup", "call.balance.warmup", "new instances get a full share"),
         Gap("connections", "call.connections", "it has one for each instance"),
         Gap("in-a-row", "breaker.open-when.in-a-row", "only `ratio` ejects"),
@@ -90,6 +96,7 @@ GRPC = Enforcer(
         "route.fault.answer": _CODE,
         "switch.answer": _CODE,
         "call.retry": ("If the match names an `rpc`", "须按 `rpc` 匹配"),
+        "call.retry.methods": ("Must include POST", "须包含 POST"),
         "call.retry.budget": ("Only 0%", "仅限 0%"),
         "call.balance.by": ("`least-loaded` is round robin", "`least-loaded` 为轮询"),
         "call.balance.key": ("Only a header", "仅限请求头"),

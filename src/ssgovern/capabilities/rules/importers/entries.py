@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
+from ssgovern.capabilities.rules.checking import hazards
 from ssgovern.capabilities.rules.importers.conversion import (
     Conversion,
     NotCarriedError,
@@ -129,6 +130,9 @@ class EntryWriter:
                 rule = _parsed(each, hosts)
                 if route.rewrites_back and "forward" in each and swapped_prefixes(rule):
                     each["rewrite-back"] = True
+                if outside := hazards.outside_receivers(rule):
+                    each.update(hazards.without_cookies(each))
+                    self.conversion.note(f"{outside[0]} no longer receives your users' cookies")
         except NotCarriedError as error:
             route.faults.append(str(error))
         if route.faults and not (route.guards or (is_barrier and not self._security)):

@@ -112,7 +112,12 @@ _JWT: Fields = {
             "要求此 OpenID 提供方签发的 JWT，与 API 密钥二选一。",
         ),
     ),
-    "audience": Field("audiences", several(text), ("Token audience", "令牌受众")),
+    "audience": Field(
+        "audiences",
+        several(text),
+        ("Token audience", "令牌受众"),
+        ("Without it, tokens for any application pass.", "不填时，签发给任何应用的令牌都能通过。"),
+    ),
     "jwks": Field("jwks", _key_set),
     "from": Field("places", several(_place("header", "query", "cookie"))),
     "consumer": Field("consumer", _claim),

@@ -1,0 +1,265 @@
+"""Every warning's mistake gets the same answer at every door."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+import httpx
+import pytest
+from support.forked import run_forked
+from support.nacos_clients import nacos_port
+from support.ports import free_port
+from support.processes import NodeProcess
+from support.waiting import wait_until
+
+import ssgovern
+from ssgovern.capabilities.rules.checking.documents import check_text
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+class Mistake(NamedTuple):
+    """The last text is the mistake, and those before it are published first."""
+
+    texts: tuple[str, ...]
+    name: str = ""
+    """The item, if it is no rule."""
+
+    def item(self, text: str = "") -> str:
+        return self.name or check_text(text or self.texts[-1]).name.item
+
+
+def rule(kind: str, service: str, fields: str, *earlier: Mistake) -> Mistake:
+    text = f"{{kind: {kind}, service: {service}, rules: [{{{fields}}}]}}"
+    return Mistake((*(each for one in earlier for each in one.texts), text))
+
+
+def consumer(gateway: str, key: str, *earlier: Mistake) -> Mistake:
+    return rule("consumer", gateway, f"name: c{key}, keys: ['sha256:{key * 64}']", *earlier)
+
+
+_SPLIT = "split: [{to: {version: v1}, weight: 1}, {to: {version: 'v*'}, weight: 1}]"
+_GUARDED = "match: {path: /admin/*}, forward: orders, auth: keys}, {forward: orders"
+MISTAKES = {
+    "address-as-service": rule("call", "localhost", "timeout: 1s"),
+    "host-with-port": rule("call", "'example.com:443'", "timeout: 1s"),
+    "rule-ended": rule("call", "ended", "until: 2020-01-01"),
+    "literal-path": rule("call", "literal", "match: {path: '/a/:id'}"),
+    "ip-at-caller": rule("limit", "addressed", "at: caller, by: ip, rate: 1/s"),
+    "no-attempt-timeout": rule("call", "retried", "retry: {on: timeout}"),
+    "no-instance": rule("route", "orders", "to: {version: v9}"),
+    "unknown-service": rule("limit", "ordres", "rate: 1/s"),
+    "unknown-receiver": rule("alarm", "told", "name: a, when: {metric: p99, above: 1s}, tell: x"),
+    "no-down-alarm": rule("alarm", "quiet", "name: a, when: {metric: error-ratio, above: 5%}"),
+    "switch-off": rule("switch", "s", "name: a", rule("switch", "s", "name: a, on: true")),
+    "key-revived": consumer("g1", "a", consumer("g1", "a"), consumer("g1", "b")),
+    "open-entry": rule("entry", "g2", _GUARDED),
+    "any-audience": rule(
+        "entry", "g3", "forward: orders, auth: {jwt: {issuer: 'https://id.test'}}"
+    ),
+    "cookies-leave": rule("entry", "g4", "forward: 'https://api.example.com'"),
+    "any-consumer": rule(
+        "entry",
+        "g5",
+        "forward: orders, auth: keys",
+        consumer("g5", "a"),
+        consumer("g5, part: b", "b"),
+    ),
+    "mixed-protocols": rule("entry", "g6", "forward: mixed"),
+    "held-streams": rule("entry", "g7", "forward: streams, max-body: 1MB"),
+    "unsticky-split": rule(
+        "entry", "g8", "forward: streams, sticky: true", rule("route", "streams", _SPLIT)
+    ),
+    "public-path": rule(
+        "limit",
+        "orders",
+        "at: gateway, match: {path: /api/find}, rate: 1/s",
+        rule("entry", "gateway", "match: {path: /api/*}, strip: /api, forward: orders"),
+    ),
+    "dubbo-group": Mistake(("a=1",), "dubbo.properties"),
+    "dubbo-rule": Mistake(("tag: []",), "shop.tag-router"),
+}
+WANTED = {(each.item(), code) for code, each in MISTAKES.items()} | {
+    ("shop.tag-router", "dubbo-group")
+}
+OF_RULES = {each for each in WANTED if each[0].startswith("@")}
+Warned = set[tuple[str, str]]
+
+
+class Doors:
+    """One node's doors to a namespace in which the mistakes are about to be made."""
+
+    def __init__(
+        self, node: NodeProcess, ports: tuple[int, int], registry: Any, folder: Path
+    ) -> None:
+        self.folder, self.namespace = folder, folder.name
+        self.items, self._node, self.nacos = (
+            registry.configuration,
+            node,
+            f"http://127.0.0.1:{ports[1]}",
+        )
+        url = f"http://127.0.0.1:{ports[0]}"
+        headers = {"x-ss-govern-console": "1"}
+        self.http = httpx.Client(base_url=url, headers=headers, trust_env=False, timeout=60)
+        self.api = f"/api/v1/namespaces/{self.namespace}"
+
+    def run(self, *words: object, code: int = 0) -> str:
+        done = run_forked(
+            *map(str, words), "-s", self._node.address, "-n", self.namespace, "--json"
+        )
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stderr if code else done.stdout
+
+    def files(self, *, only_rules: bool = False) -> Path:
+        for each in (e for e in MISTAKES.values() if not (only_rules and e.name)):
+            (path := self.folder / each.item()).parent.mkdir(exist_ok=True)
+            path.write_text(each.texts[-1])
+        return self.folder
+
+    def page(self, item: str) -> str:
+        return f"/config/{self.namespace}/default/{quote(item, safe='')}"
+
+    def through_nacos(self, item: str, text: str) -> None:
+        form = {"tenant": self.namespace, "group": "DEFAULT_GROUP", "dataId": item, "content": text}
+        assert self.http.post(f"{self.nacos}/nacos/v1/cs/configs", data=form).text == "true"
+
+
+def in_json(*answers: str) -> Warned:
+    return {(e["item"], e["code"]) for answer in answers for e in json.loads(answer)["review"]}
+
+
+def in_page(item: str, response: httpx.Response) -> Warned:
+    codes = re.findall(r'data-warning="([\w-]+)"', response.raise_for_status().text)
+    return {(item, each) for each in codes}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProcess, tuple[int, int]]]:
+    ports = free_port(), nacos_port()
+    options = f"--http-port={ports[0]}", f"--nacos-port={ports[1]}"
+    (process := NodeProcess(tmp_path_factory.mktemp("node"), *options)).start()
+    wait_until(lambda: not run_forked("status", "-s", process.address).returncode, process.said)
+    yield process, ports
+    process.kill()
+
+
+@pytest.fixture
+def doors(node: tuple[NodeProcess, tuple[int, int]], tmp_path: Path) -> Iterator[Doors]:
+    with ssgovern.blocking.connect(
+        node[0].address, namespace=tmp_path.name, timeout=60
+    ) as registry:
+        for port, service in enumerate(("orders", "mixed", "mixed", "streams"), 1):
+            metadata = {"protocol": "grpc"} if port > 2 else {}
+            registry.register(service, host="127.0.0.1", port=port, version="v1", metadata=metadata)
+        for each in MISTAKES.values():
+            for text in each.texts[:-1]:
+                registry.configuration.publish(each.item(text), text)
+        with closing((made := Doors(*node, registry, tmp_path)).http):
+            yield made
+
+
+def test_the_sdk(doors: Doors) -> None:
+    for ask in (doors.items.review, lambda *given: doors.items.publish(*given).warnings):
+        warnings = [e for each in MISTAKES.values() for e in ask(each.item(), each.texts[-1])]
+        assert {(each.item, each.code) for each in warnings} == WANTED
+
+
+@pytest.mark.parametrize("more", [(), ("--as-release", "one")])
+@pytest.mark.parametrize(("noun", "wanted"), [("rules", OF_RULES), ("config", WANTED)])
+def test_apply(doors: Doors, noun: str, wanted: Warned, more: tuple[str, ...]) -> None:
+    before = doors.items.items()
+    apply = partial(doors.run, noun, "apply", doors.files(only_rules=noun == "rules"), *more)
+    assert in_json(apply("--dry-run")) == wanted
+    assert "nothing was published" in apply("--strict", code=1)
+    assert doors.items.items() == before
+    assert in_json(apply()) == wanted
+    apply("--strict", *(f"--accept={code}" for _, code in wanted))
+
+
+def test_config_publish(doors: Doors) -> None:
+    folder = doors.files()
+    commands = [
+        ("config", "publish", folder / e.item(), "--as", e.item()) for e in MISTAKES.values()
+    ]
+    assert "[dubbo-rule]" in doors.run(*commands[-1], "--strict", code=1)
+    assert ("shop.tag-router", "dubbo-rule") in in_json(doors.run(*commands[-1], "--dry-run"))
+    assert in_json(*(doors.run(*each) for each in commands)) == WANTED
+
+
+@pytest.mark.parametrize("as_rules", [True, False])
+def test_the_http_api(doors: Doors, *, as_rules: bool) -> None:
+    def send(each: Mistake, **body: object) -> str:
+        body["content"] = each.texts[-1]
+        if as_rules and not each.name:
+            return doors.http.post(f"{doors.api}/rules/default", json=body).text
+        return doors.http.put(
+            f"{doors.api}/config/default/{quote(each.item(), safe='')}", json=body
+        ).text
+
+    for dry_run in (True, False):
+        assert in_json(*(send(each, dry_run=dry_run) for each in MISTAKES.values())) == WANTED
+
+
+def test_the_editors_of_the_console(doors: Doors) -> None:
+    of_items, of_rules = Warned(), Warned()
+    for each in MISTAKES.values():
+        item, form = (
+            each.item(),
+            {"content": each.texts[-1], "type": "text" if each.name else "yaml"},
+        )
+        of_items |= in_page(item, doors.http.post(f"/review{doors.page(item)}", data=form))
+        if not each.name:
+            service, kind, _ = check_text(each.texts[-1]).name
+            path = f"/review/rules/{doors.namespace}/default/{service}?kind={kind}"
+            of_rules |= in_page(item, doors.http.post(path, data=form))
+    assert (of_items, of_rules) == (WANTED, OF_RULES)
+
+
+def test_the_nacos_port_by_way_of_the_page_and_doctor(doors: Doors) -> None:
+    shown = Warned()
+    for each in MISTAKES.values():
+        doors.through_nacos(each.item(), each.texts[-1])
+        shown |= in_page(each.item(), doors.http.get(doors.page(each.item())))
+    assert shown == WANTED
+    findings = json.loads(run_forked("doctor", "-s", doors._node.address, "--json").stdout)[
+        "findings"
+    ]
+    assert {e["check"] for e in findings if f"{doors.namespace}/" in e["problem"]} >= {*MISTAKES}
+
+
+def test_an_item_that_a_port_has_stored_as_text_gets_its_type_back(doors: Doors) -> None:
+    """Regression: only a publish through a port restored it."""
+    (doors.folder / "a.yaml").write_text("a: 2")
+    doors.items.publish("a.yaml", "a: 1")
+    for mend in (
+        partial(doors.items.publish, "a.yaml", "a: 3"),
+        partial(doors.run, "config", "apply", doors.folder),
+        partial(doors.through_nacos, "a.yaml", "a: 4"),
+    ):
+        for broken in ("a: [", "a: {"):
+            doors.through_nacos("a.yaml", broken)
+        with pytest.raises(ssgovern.InvalidArgumentError):
+            doors.items.publish("a.yaml", "b: [")
+        mend()
+        mended = doors.items.get("a.yaml")
+        assert (mended.type, mended.labels) == ("yaml", {})
+    doors.through_nacos("a.yaml", "a: [")
+    assert in_page("", doors.http.get(doors.page("a.yaml"))) == {("", "stored-as-text")}
+
+
+def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(doors: Doors) -> None:
+    publish = partial(doors.items.publish, "a.yaml")
+    publish("a: 1")
+    publish("a: 2", audience=ssgovern.Audience(percent=5))
+    assert doors.items.review("a.yaml", "a: 2") == ()
+    assert [each.code for each in publish("a: 3").warnings] == ["trial-dropped"]
+    assert [e.code for e in publish("a: 1", group="DEFAULT_GROUP").warnings] == ["nacos-group"]
+    meant = rule("entry", "g4", "forward: 'https://api.example.com', note: cookies-leave")
+    assert doors.items.review(meant.item(), meant.texts[-1]) == ()
