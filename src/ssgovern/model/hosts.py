@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from typing import NamedTuple
 
 from ssgovern import limits
 
 DEFAULT_PORT = 7420
+MAPPED = IPv6Network("::ffff:0:0/96")
+"""The addresses by which a socket for both families names its IPv4 peers (RFC 4291)."""
 
 _PLAIN = re.compile(r"[A-Za-z1-9][A-Za-z0-9._-]*")
 """Matches common host names, so that they can skip the slower checks."""
@@ -38,7 +40,9 @@ class Address(NamedTuple):
 
 
 def folded(host: str) -> str:
-    """Normalise a host for comparisons."""
+    """Normalise a host for comparisons. All spellings of an IP address give the same text."""
+    if host.count(":") > 1 and not host.startswith("[") and (address := address_in(host)):
+        host = str(address)
     return host.lower().removesuffix(".")
 
 
@@ -62,7 +66,7 @@ def is_any(host: str) -> bool:
 def is_loopback(host: str) -> bool:
     """Whether a host is a loopback address or `localhost`."""
     try:
-        return ipaddress.ip_address(host).is_loopback
+        return ipaddress.ip_address(folded(host) if ":" in host else host).is_loopback
     except ValueError:
         return folded(host) == "localhost"
 
@@ -78,6 +82,16 @@ def address_in(text: str) -> IPv4Address | IPv6Address | None:
     except ValueError:
         return None
     return getattr(found, "ipv4_mapped", None) or found
+
+
+def network_in(text: str, *, strict: bool = True) -> IPv4Network | IPv6Network:
+    """Parse a network that results of `address_in` are compared with. Raises ValueError."""
+    network = ipaddress.ip_network(text, strict=strict)
+    if isinstance(network, IPv6Network) and network.subnet_of(MAPPED):
+        return IPv4Network(
+            (network.network_address.packed[-4:], network.prefixlen - MAPPED.prefixlen)
+        )
+    return network
 
 
 def counted_as(origin: str) -> str:

@@ -9,7 +9,7 @@ node's own machine counts as having every address of that machine.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import Protocol
 
 from ssgovern.errors import InvalidArgumentError
@@ -22,7 +22,7 @@ from ssgovern.model.health import (
     validate_checks,
     why_checks_wait,
 )
-from ssgovern.model.hosts import Address, address_in, folded, without_brackets
+from ssgovern.model.hosts import Address, address_in, folded, network_in, without_brackets
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import check_from_wire
 from ssgovern.wire.pb import model_pb2
@@ -73,7 +73,7 @@ class TargetPolicy:
         self._names: list[str] = []
         for each in allowed:
             try:
-                self._networks.append(ip_network(each))
+                self._networks.append(network_in(each))
             except ValueError:
                 self._names.append(folded(each))
 

@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Reach, ServiceKey, shard_of
+from ssgovern.model.hosts import folded
 from ssgovern.registry.entries import Service
 from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
@@ -28,13 +29,14 @@ class SearchText:
         self.typed = text.strip()
         self.text = self.typed.lower()
         host, port = _split(self.text)
-        self._host = host
-        self._port = int(port) if port else 0
-        self.bytes = host.encode()
-        """The search text without its port, for a quick first test: an encoded instance can match
-        only if it contains these bytes after lowercasing.
-        """
         self._is_address = _is_address(host)
+        self._host = folded(host) if self._is_address else host
+        self._port = int(port) if port else 0
+        self.bytes = b":" if self._is_address and ":" in self._host else self._host.encode()
+        """The search text without its port, for a quick first test: an encoded instance can match
+        only if it contains these bytes after lowercasing. The spellings of an IPv6 address share
+        only the colon.
+        """
         # Match an IP address only as a whole: 10.0.0.5 must not find 10.0.0.50 or 110.0.0.5.
         whole = rf"(?<![0-9.]){re.escape(self.text)}(?![0-9])" if self._is_address else ""
         self._part = re.compile(whole or re.escape(self.text))
@@ -43,7 +45,7 @@ class SearchText:
     def matches(self, instance: model_pb2.Instance) -> bool:
         """Whether an instance's id or address matches the search text."""
         id_, host = instance.id.lower(), instance.host.lower()
-        is_there = host == self._host if self._is_address else self._host in host
+        is_there = folded(host) == self._host if self._is_address else self._host in host
         if is_there and self._port in (0, instance.port):
             return True
         return self._part.search(id_) is not None

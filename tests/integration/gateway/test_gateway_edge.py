@@ -285,3 +285,36 @@ def test_max_body_keeps_a_slow_upload_from_the_service(gateway: Gateway) -> None
         slow.sendall(b"x")
         assert slow.recv(1_000).startswith(b"HTTP/1.1 200")
     assert gateway.received == ["/fast", "/slow"]
+
+
+@pytest.mark.parametrize("flag", ["proxy-protocol", "trusted-proxies"])
+@pytest.mark.parametrize("network", ["192.0.2.0/24", "::ffff:192.0.2.0/120"])
+def test_all_spellings_of_an_address_are_one_client(
+    gateway: Gateway, flag: str, network: str
+) -> None:
+    """Regression: behind a dual-stack balancer, a client passed `deny` and failed `allow`."""
+
+    def answer(client: str) -> object:
+        if gateway.trusted:
+            reply = gateway.call("/", {"x-forwarded-for": f"{client}, ::ffff:127.0.0.2"})
+            return reply.seen["x-forwarded-for"] if reply.status == 200 else reply.status
+        six = f"PROXY TCP6 {client} ::1 50000 80\r\n".encode()
+        seen = _proxied(gateway.port, six if ":" in client else _version_1(client))
+        return seen["x-forwarded-for"] if isinstance(seen, dict) else seen
+
+    if flag == "trusted-proxies":
+        gateway.trusted = ("127.0.0.0/8",)
+    else:
+        gateway.options = {"proxy_protocol": ("127.0.0.0/8",)}
+    plain, other = "192.0.2.7", "2001:db8::7"
+    limit = f"{{at: gateway, rate: 1/h, by: ip, match: {{ip: '{network}'}}}}"
+    for more, wanted in (
+        ("", [plain, plain, plain, other]),
+        (f"  deny: '{network}'", [403, 403, 403, other]),
+        (f"  allow: '{network}'", [plain, plain, plain, 403]),
+        ("  deny: '::/0'", [plain, plain, plain, 403]),
+        (f"---\n{{kind: limit, service: web, rules: [{limit}]}}", [plain, 429, 429, other]),
+    ):
+        gateway.load(f"{HEAD}- forward: web\n{more}")
+        clients = plain, "::ffff:192.0.2.7", "::FFFF:c000:207", "2001:DB8:0::7"
+        assert [answer(each) for each in clients] == wanted, more

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.model import ServiceKey
+from ssgovern.model.hosts import folded
 from ssgovern.model.instance import is_of_dubbo
 from ssgovern.wire.pb import model_pb2
 
@@ -75,7 +76,7 @@ class DubboInterfaces:
             if each.weight is not None and "weight" not in instance.metadata:
                 # Dubbo 3 ignores all weights unless the first provider in its list states one.
                 instance.metadata["weight"] = _DUBBO_WEIGHT
-            if instance.host == each.host and instance.port in each.ports:
+            if instance.port in each.ports and folded(instance.host) == folded(each.host):
                 instance.out_of_service |= each.out_of_service
                 if each.weight is not None and not instance.own.HasField("weight"):
                     instance.own.weight, instance.weight = instance.weight, each.weight

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from ipaddress import ip_network
 from urllib.parse import urlsplit
 
 from ssgovern import text
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey, check_name
-from ssgovern.model.hosts import is_loopback, is_url, port_in, without_brackets
+from ssgovern.model.hosts import is_loopback, is_url, network_in, port_in, without_brackets
 from ssgovern.model.origins import origin_of
 from ssgovern.node.config.topology import parse_address, parse_candidates, parse_seeds
 from ssgovern.service.lost import RetentionRule
@@ -165,7 +164,7 @@ def sso_roles(text: str) -> str:
 
 def networks(text: str) -> str:
     """Check addresses and networks, and join them by commas."""
-    return ",".join(str(ip_network(each.strip())) for each in text.split(",") if each.strip())
+    return ",".join(str(network_in(each.strip())) for each in text.split(",") if each.strip())
 
 
 def durability(text: str) -> str:

@@ -8,11 +8,11 @@ that does not support it passes the client's value through.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from urllib.parse import urlsplit
 
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
-from ssgovern.model.hosts import address_in
+from ssgovern.model.hosts import address_in, network_in
 from ssgovern.model.origins import plain_origin
 
 
@@ -23,7 +23,7 @@ class ProxySettings:
         """Take the configured `http.public_url` and comma-separated proxy addresses or networks."""
         self._origin = public_url
         self._trusted: list[IPv4Network | IPv6Network] = [
-            ip_network(each) for each in trusted_proxies.split(",") if each
+            network_in(each) for each in trusted_proxies.split(",") if each
         ]
 
     @property

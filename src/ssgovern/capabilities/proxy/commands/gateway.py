@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -33,6 +32,7 @@ from ssgovern.cli.run.lifetime import StopSignals, announcer, first
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ConfigError, PermissionDeniedError, SsGovernError
 from ssgovern.model import ServiceKey, check_key
+from ssgovern.model.hosts import network_in
 from ssgovern.runtime.container import describe_probe
 
 _TLS_PORT = 8443
@@ -55,7 +55,7 @@ def _networks(
     ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
 ) -> tuple[str, ...]:
     try:
-        return tuple(dict.fromkeys(str(ipaddress.ip_network(e, strict=False)) for e in given))
+        return tuple(dict.fromkeys(str(network_in(e, strict=False)) for e in given))
     except ValueError as error:
         raise click.BadParameter(f"{error}; an example is 10.0.0.0/8", ctx, param) from None
 

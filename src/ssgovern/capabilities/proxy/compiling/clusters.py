@@ -29,7 +29,7 @@ from ssgovern.capabilities.rules.sdk.plans import DEFAULT_CALL, DEFAULT_EJECTION
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.routing import LaneMap
 from ssgovern.model import Instance
-from ssgovern.model.hosts import without_brackets
+from ssgovern.model.hosts import Address, without_brackets
 from ssgovern.model.instance import version_of
 
 RETRIES_AT_ONCE_MIN = 16
@@ -203,7 +203,7 @@ class ServiceClusters:
         heaviest = max((each.weight for each in members), default=1.0)
         groups: dict[tuple[int, int, str], list[Resource]] = {}
         # gRPC rejects a list that has an address twice.
-        for _, each in sorted({each.address: each for each in members}.items()):
+        for _, each in sorted({str(Address(e.host, e.port).folded): e for e in members}.items()):
             weight = max(1, round(each.weight / heaviest * _HEAVIEST))
             priority = int(bool(zone) and each.zone != zone)
             member: Resource = {"endpoint": _address(each.host, each.port)}

@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from ipaddress import ip_network
 from typing import Literal, NamedTuple, TypeAlias
 
 from ssgovern.capabilities.proxy.compiling.model import Resource
@@ -18,6 +17,7 @@ from ssgovern.capabilities.rules.language import matching, raw_values
 from ssgovern.capabilities.rules.language.model import CannedAnswer, Match, Patterns
 from ssgovern.capabilities.rules.language.re2 import ROUTES_MAX as ROUTES_MAX
 from ssgovern.capabilities.rules.language.re2 import numbers, over_bytes
+from ssgovern.model.hosts import network_in
 
 PATH_HEADER = "ssg-path"
 """The header in which `route_matches` expects the path without its query."""
@@ -94,7 +94,7 @@ def condition_of(match: Match, test: PropertyTest) -> Condition:
 
 def _network_pattern(text: str) -> str:
     """Return a pattern for the property `network`, which is an address's version and its bits."""
-    network = ip_network(text, strict=False)
+    network = network_in(text, strict=False)
     bits = f"{int(network.network_address):0{network.max_prefixlen}b}"
     return f"{network.version}{bits[: network.prefixlen]}*"
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import cache
 from importlib.resources import files
-from ipaddress import ip_network
+from ipaddress import IPv6Network
 from urllib.parse import unquote_plus
 
 from ssgovern.capabilities.proxy.compiling.browsers import PRIVATE_WITH_COOKIE
@@ -27,6 +27,7 @@ from ssgovern.capabilities.proxy.entries.forwarding import affinity_settings, ca
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.entries import captures_of, encoded_path, header_value_of
 from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
+from ssgovern.model.hosts import MAPPED, network_in
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
@@ -44,10 +45,24 @@ def domain_of(service: str) -> str:
     return f"/{digest(service)}"
 
 
-def network_of(text: str) -> Resource:
-    """Return a network in Envoy's form."""
-    network = ip_network(text, strict=False)
-    return {"address_prefix": str(network.network_address), "prefix_len": network.prefixlen}
+def ranges_of(networks: Iterable[str]) -> list[Resource]:
+    """Return networks in Envoy's form, which takes `::ffff:A.B.C.D` for an IPv6 address."""
+    ranges = []
+    for text in networks:
+        network = network_in(text, strict=False)
+        ranges.append(_range(str(network.network_address), network.prefixlen))
+        if network.version == 4:
+            bits = MAPPED.prefixlen + network.prefixlen
+            ranges.append(_range(f"::ffff:{network.network_address}", bits))
+        elif network.overlaps(MAPPED):
+            # A network such as ::/0 holds no IPv4 client, however that client is spelled.
+            others = IPv6Network(network).address_exclude(MAPPED)
+            ranges[-1:] = [_range(str(each.network_address), each.prefixlen) for each in others]
+    return ranges
+
+
+def _range(address: str, bits: int) -> Resource:
+    return {"address_prefix": address, "prefix_len": bits}
 
 
 @cache
@@ -159,7 +174,7 @@ def _response_header(name: str, value: str) -> Resource:
 
 def _addresses(entry: model.EntryRule) -> Resource:
     def within(networks: Iterable[str]) -> Resource:
-        return {"or_ids": {"ids": [{"remote_ip": network_of(each)} for each in networks]}}
+        return {"or_ids": {"ids": [{"remote_ip": each} for each in ranges_of(networks)]}}
 
     tests = [within(entry.allow)] if entry.allow else []
     tests += [{"not_id": within(entry.deny)}] if entry.deny else []

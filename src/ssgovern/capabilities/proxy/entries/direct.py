@@ -29,6 +29,12 @@ _ROUTE_FIELDS = {"match", "route", "stat_prefix", "request_headers_to_add"}
 _ACTION_FIELDS = {"cluster", "timeout", "retry_policy"}
 _NO_BAGGAGE = {"name": "baggage", "present_match": False}
 """Only the script can remove forged members from that header."""
+_NOT_MAPPED = {
+    "name": "x-forwarded-for",
+    "string_match": {"prefix": "::ffff:"},
+    "invert_match": True,
+}
+"""Only the script can give such a client its IPv4 address."""
 _ORIGINAL_PATH = {"header": {"key": "x-envoy-original-path", "value": f"%REQ({PATH_HEADER})%"}}
 
 
@@ -52,7 +58,7 @@ def direct_routes(
                 continue
             stripped["prefix_rewrite"] = start.removeprefix(entry.strip)
         for route in host["routes"]:
-            tests = [*match["headers"], *route["match"]["headers"], _NO_BAGGAGE]
+            tests = [*match["headers"], *route["match"]["headers"], _NO_BAGGAGE, _NOT_MAPPED]
             yield {
                 "name": entry.id,
                 "match": match | {"headers": tests},

@@ -93,6 +93,11 @@ local function clean_baggage(headers)
   if kept[1] then headers:replace("baggage", table.concat(kept, ",")) else headers:remove("baggage") end
 end
 
+local function name_client(headers, client)
+  headers:replace("x-forwarded-for", client)
+  if headers:get("x-real-ip") then headers:replace("x-real-ip", client) end
+end
+
 -- Envoy has found the client behind the trusted proxies. Only they can vouch for the scheme.
 local function clean_forwarded(request, headers)
   local stream = request:streamInfo()
@@ -102,9 +107,7 @@ local function clean_forwarded(request, headers)
   if not address:find(":0$") then
     headers:replace("x-forwarded-proto", stream:downstreamSslConnection() and "https" or "http")
   end
-  local client = address:match("^%[(.*)%]") or address:match("^[^:]*")
-  headers:replace("x-forwarded-for", client)
-  if headers:get("x-real-ip") then headers:replace("x-real-ip", client) end
+  name_client(headers, address:match("^%[(.*)%]") or address:match("^[^:]*"))
 end
 
 -- Returns the first key, and removes all keys so that the service does not receive them.
@@ -277,6 +280,8 @@ function envoy_on_request(request)
   headers:replace("ssg-entry", entry.name)
   clean_baggage(headers)
   if entry.is_behind_proxies then clean_forwarded(request, headers) end
+  local mapped = (headers:get("x-forwarded-for") or ""):match("^::ffff:(%d+%.[%d.]+)$")
+  if mapped then name_client(headers, mapped) end
   if entry.reserved then remove_forged(headers, entry.reserved) end
   if not is_admitted(request, headers, entry) then return end
   if entry.answer then return pass_on(request, entry.answer, entry.body) end

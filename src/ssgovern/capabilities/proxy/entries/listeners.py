@@ -120,7 +120,7 @@ def _listener(name: str, options: GatewayOptions, port: int, chain: Resource) ->
         reader = extension("filters.listener.proxy_protocol.v3.ProxyProtocol")
         listener["listener_filters"] = [{"name": "proxy-protocol", "typed_config": reader}]
         # The filter believes any peer, so the connections of other peers must find no chain.
-        peers = [admitting.network_of(each) for each in options.proxy_protocol]
+        peers = admitting.ranges_of(options.proxy_protocol)
         only = {"filter_chain_match": {"direct_source_prefix_ranges": peers}}
         listener["filter_chains"] = [chain | only]
     return listener
@@ -224,7 +224,7 @@ def _client_address(trusted: Sequence[str]) -> Resource:
         return {"use_remote_address": True, "skip_xff_append": True}
     settings = extension(
         "http.original_ip_detection.xff.v3.XffConfig",
-        xff_trusted_cidrs={"cidrs": [admitting.network_of(each) for each in trusted]},
+        xff_trusted_cidrs={"cidrs": admitting.ranges_of(trusted)},
         skip_xff_append=True,
     )
     return {"original_ip_detection_extensions": [{"name": "xff", "typed_config": settings}]}

@@ -28,6 +28,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
 )
 from ssgovern.capabilities.rules.sdk.state import CalledInstance
 from ssgovern.model import Instance, instance_id
+from ssgovern.model.hosts import folded
 from ssgovern.model.instance import version_of
 
 _K = TypeVar("_K")
@@ -199,7 +200,11 @@ class ProxyTally:
         called = self._called.get(cluster.rpartition("_")[0])
         if called is None or (series := called.compiled.series.get(cluster)) is None:
             return None
-        listed = (each for each in called.instances if instance_id(each.host, each.port) == address)
+        listed = (
+            each
+            for each in called.instances
+            if address in (each.address, instance_id(folded(each.host), each.port))
+        )
         members = (_Member(each.id, version_of(each)) for each in listed)
         return series, next(members, _Member(OTHER, series.version))
 

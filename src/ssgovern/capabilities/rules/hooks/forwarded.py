@@ -7,10 +7,11 @@ So the header is read from the right, and only as far as trusted proxies have wr
 from __future__ import annotations
 
 from collections.abc import Sequence
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 
 from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.hosts import network_in
 
 _HOPS_MAX = 16
 
@@ -21,7 +22,7 @@ class TrustedProxies:
     def __init__(self, proxies: Sequence[str]) -> None:
         """Raises InvalidArgumentError."""
         try:
-            self._networks = [ip_network(each) for each in arguments.texts("proxies", proxies)]
+            self._networks = [network_in(each) for each in arguments.texts("proxies", proxies)]
         except ValueError as error:
             raise InvalidArgumentError(
                 f"proxies: {error}; write addresses or networks, such as 10.0.0.0/8",

@@ -9,12 +9,13 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache, partial
 from hashlib import blake2b
-from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from operator import attrgetter, is_not, methodcaller
 from typing import TypeVar
 
 from ssgovern.capabilities.rules.language.model import Key, Labels, Match, Patterns, SplitSide
 from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.model.hosts import folded, network_in
 from ssgovern.model.instance import Instance
 
 _T = TypeVar("_T")
@@ -115,8 +116,13 @@ def compile_key(key: Key) -> Callable[[RequestFacts], str | None]:
 
     The function returns None or "" if the request lacks that attribute.
     """
+    if key == "ip":
+        return lambda request: _folded(ip) if ":" in (ip := request.ip) else ip
     source, _, name = key.partition(":")
     return methodcaller(source, name) if name else attrgetter(source)
+
+
+_folded = lru_cache(maxsize=1024)(folded)
 
 
 def sticky_point(value: str, salt: str = "") -> float:
@@ -231,7 +237,7 @@ def _header_test(name: str, test: ValueTest) -> Predicate:
 
 
 def _ip_test(networks: Sequence[str]) -> Predicate:
-    parsed = [ip_network(each, strict=False) for each in networks]
+    parsed = [network_in(each, strict=False) for each in networks]
 
     @lru_cache(maxsize=1024)
     def inside(text: str) -> bool:
