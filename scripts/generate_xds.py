@@ -21,6 +21,7 @@ TARGET = Path(__file__).resolve().parent.parent / "src/ssgovern/capabilities/pro
 ROOTS = (
     "envoy.service.discovery.v3.discovery",
     "envoy.service.ratelimit.v3.rls",
+    "envoy.service.ext_proc.v3.external_processor",
     "envoy.config.cluster.v3.cluster",
     "envoy.config.endpoint.v3.endpoint",
     "envoy.config.listener.v3.listener",

@@ -53,6 +53,8 @@ def govern(
         raise TypeError("a WSGI application needs a registry from ssgovern.blocking.connect")
     served = ServedService(registry, service, options)
     served.identify(port)
+    # The gateway gives the bodies of requests to such an instance their length.
+    served.place["metadata"] = {"wsgi": "true", **(served.place.get("metadata") or {})}
     served.warn_of_django_hosts(_logger)
     presence = None
     if not served.is_offline:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
+from ssgovern.capabilities.proxy.body_lengths import body_length_handler
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, CredentialWatcher
@@ -167,7 +168,7 @@ class Gateway:
 
 
 @contextmanager
-def running_gateway(directory: Path) -> Iterator[Gateway]:
+def running_gateway(directory: Path, *, has_agent: bool = True) -> Iterator[Gateway]:
     async def start() -> web.ServerRunner:
         runner = web.ServerRunner(web.Server(gateway.serve), shutdown_timeout=0.1)
         await runner.setup()
@@ -175,7 +176,7 @@ def running_gateway(directory: Path) -> Iterator[Gateway]:
             await web.TCPSite(runner, "127.0.0.1", port).start()
         return runner
 
-    with running_envoy() as envoy:
+    with running_envoy([body_length_handler()] if has_agent else []) as envoy:
         gateway = Gateway(envoy, directory)
         runner = envoy.run(start())
         try:

@@ -18,6 +18,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
 from ssgovern.cli.run.lifetime import announcer, first, keep_registered
 from ssgovern.cli.run.program import Program
+from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.cli.services.instances import instance_options
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
 
@@ -191,6 +192,9 @@ async def run(
     announce = announcer(target)
     report = ConnectionReport("the program keeps running", announce)
     place["group"] = target.group_name
+    if is_wsgi_server(command):
+        # The gateway gives the bodies of requests to such an instance their length.
+        place["metadata"] = {"wsgi": "true", **(place.get("metadata") or {})}
     choice = ProxyChoice(
         has_envoy=has_proxy or proxy_port is not None,
         has_xds=has_xds,

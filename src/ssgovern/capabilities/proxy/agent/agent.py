@@ -17,6 +17,7 @@ from typing import Any, Self
 
 from ssgovern.capabilities.proxy.agent.source import AgentContext
 from ssgovern.capabilities.proxy.agent.steering import Layout, Steering
+from ssgovern.capabilities.proxy.body_lengths import body_length_handler
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
@@ -141,7 +142,7 @@ class Agent:
         if proxy.kind == "grpc":
             server.on_wanted = lambda name: _follow_if_valid(steering, self.context, name)
             server.on_c_core = self.on_c_core
-        handlers = [limits.handler()]
+        handlers = [limits.handler(), body_length_handler()]
         if envoy is not None:
             admin = self._directory.admin_socket
             reporter = ProxyReporter(self.context, admin, steering, place or ServedPlace())

@@ -245,6 +245,7 @@ class Steering:
         if earlier is None or before is None or earlier.rules is not state.rules:
             return True
         is_rerouted = (before.host, before.baseline) != (compiled.host, compiled.baseline)
+        is_rerouted |= before.is_wsgi != compiled.is_wsgi
         # A sidecar takes a name for a service once it has instances.
         return is_rerouted or (self.compiler.proxy.kind == "sidecar" and not earlier.listed)
 

@@ -165,6 +165,7 @@ class RuleCompiler:
             series=clusters.series,
             shared=shared,
             faults=(_too_many(name, left_out),) if left_out else (),
+            is_wsgi=any(each.metadata.get("wsgi") == "true" for each in instances),
         )
 
     def _envoy_host(

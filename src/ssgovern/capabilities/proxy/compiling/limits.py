@@ -125,7 +125,7 @@ def compile_limits(
             continue
         name = counted_as(owner, rule)
         for stage, settings in _filters(name, rule, facts):
-            filters[LimitFilter(stage, name)] = _only_for(condition, settings)
+            filters[LimitFilter(stage, name)] = only_for(condition, settings)
             if stage == "shared":
                 shared.append(SharedLimit(name, rule))
         if rule.concurrency:
@@ -157,7 +157,7 @@ def _counter(stage: Stage, name: str, condition: Condition) -> dict[LimitFilter,
     """Return a limit that is never enforced, for its count of calls."""
     bucket = {"max_tokens": 1, "fill_interval": "3600s"}
     settings = extension(_LOCAL, stat_prefix=name, token_bucket=bucket, filter_enabled=_ALWAYS)
-    return {LimitFilter(stage, name): _only_for(condition, settings)}
+    return {LimitFilter(stage, name): only_for(condition, settings)}
 
 
 def _filters(name: str, rule: LimitRule, facts: Facts) -> Iterator[tuple[Stage, Resource]]:
@@ -244,7 +244,8 @@ def _answer_headers(rule: LimitRule, facts: Facts) -> list[Resource]:
     return [header_option(*each) for each in headers.items()]
 
 
-def _only_for(condition: Condition, settings: Resource) -> Resource:
+def only_for(condition: Condition, settings: Resource) -> Resource:
+    """Return the settings of a filter that requests skip unless they meet a condition."""
     if condition is True:
         return settings
     skip = {

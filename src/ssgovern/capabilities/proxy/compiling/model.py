@@ -83,6 +83,8 @@ class CompiledService:
     shared: tuple[SharedLimit, ...]
     faults: tuple[str, ...]
     """Why rules that the proxy's kind supports are not obeyed. Report them as a rejection."""
+    is_wsgi: bool = False
+    """Whether an instance has the metadata `wsgi=true`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

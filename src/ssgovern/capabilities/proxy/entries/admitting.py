@@ -31,7 +31,7 @@ from ssgovern.model.hosts import MAPPED, network_in
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
-BACK, AFFINITY = "ssg-back", "ssg-affinity"
+BACK, AFFINITY, HOLD, LENGTH = "ssg-back", "ssg-affinity", "ssg-hold", "ssg-length"
 """The names of the filters."""
 _UNSHARED = re.compile(r"(^|,)\s*(private|no-cache|no-store)\s*(,|$)", re.IGNORECASE)
 

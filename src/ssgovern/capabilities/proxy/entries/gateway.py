@@ -27,6 +27,7 @@ from ssgovern.capabilities.proxy.compiling.conditions import (
 )
 from ssgovern.capabilities.proxy.compiling.model import (
     DISABLED,
+    ENABLED,
     CompiledGuard,
     CompiledService,
     Resource,
@@ -288,6 +289,8 @@ def _ways(
         if callee := forwarding.callee_of(branch):
             # Envoy decides by a request's first route which filters it passes.
             settings |= callees[callee].host.get("typed_per_filter_config", {})
+            if callees[callee].is_wsgi:
+                settings[admitting.HOLD] = settings[admitting.LENGTH] = ENABLED
         return told, settings
 
     if not entry.sides:

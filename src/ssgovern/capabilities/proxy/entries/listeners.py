@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER
+from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, every, header_fits
+from ssgovern.capabilities.proxy.compiling.limits import only_for
 from ssgovern.capabilities.proxy.compiling.model import (
     HEADER_COUNT_MAX,
     HEADERS_KIB_DEFAULT,
@@ -17,12 +18,14 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.entries import admitting
 from ssgovern.capabilities.proxy.entries.error_pages import ErrorPage, local_replies
-from ssgovern.capabilities.proxy.xds.resources import ADS
+from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
 from ssgovern.capabilities.rules.language.entries import FORGEABLE
 
 TABLE_NAME = "gateway"
 HOST_HEADER = "ssg-to"
 """Chooses the virtual host: first the request's host, then the domain of the entry's service."""
+LENGTH_HEADER = "ssg-length"
+"""The length of a held body. Envoy does not let the agent set `content-length` itself."""
 _LOGGED = {
     "time": "%START_TIME%",
     "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
@@ -60,6 +63,17 @@ _CHUNKED_BODY = (
     (
         "the service rejected a request whose body had no Content-Length. Django under WSGI "
         "reads such a body as empty; `max-body` on the entry makes the gateway add the length"
+    ),
+)
+_STREAMED_TO_WSGI = (
+    (
+        "request.size > 0 && !('content-length' in request.headers)"
+        f" && '{admitting.HOLD}' in filter_state && response.code_details == 'via_upstream'"
+    ),
+    (
+        "a WSGI service received a body without Content-Length, which Django reads as empty. The "
+        "gateway adds the length up to 16 MiB, except for gRPC and while its command restarts. Set "
+        "`max-body` on the entry, or the metadata wsgi=false if the service reads such bodies"
     ),
 )
 
@@ -176,6 +190,9 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
     responses = {"uncompressible_response_codes": [206], "weaken_etag_on_compress": True}
     # Responses pass the filters in reverse, so this removes only the service's own header.
     no_origin = {"response_mutations": [{"remove": "access-control-allow-origin"}]}
+    length = {"key": "content-length", "value": f"%REQ({LENGTH_HEADER})%"}
+    copy = {"append": {"header": length, "append_action": "ADD_IF_ABSENT"}}
+    measured = {"request_mutations": [copy, {"remove": LENGTH_HEADER}]}
     return [
         fixed(
             admitting.GZIP,
@@ -192,8 +209,28 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
         discovered(admitting.TOKENS, "jwt_authn.v3.JwtAuthentication", is_off=True),
         discovered(admitting.SCRIPT, "lua.v3.Lua", is_off=False),
         *of_callees,
+        {"name": admitting.HOLD, "disabled": True, "typed_config": _body_length()},
+        fixed(admitting.LENGTH, "header_mutation.v3.HeaderMutation", mutations=measured),
         fixed("router", "router.v3.Router", is_off=False, suppress_envoy_headers=True),
     ]
+
+
+def _body_length() -> Resource:
+    """Return the settings of the filter that holds a body for `body_lengths.py`."""
+    lacks_length = every(
+        header_fits("content-length", ("!*",)),
+        header_fits(":method", ("!GET", "!HEAD", "!OPTIONS", "!CONNECT")),
+        header_fits("content-type", ("!application/grpc*",)),
+    )
+    settings = extension(
+        "filters.http.ext_proc.v3.ExternalProcessor",
+        grpc_service={"envoy_grpc": {"cluster_name": AGENT_CLUSTER}},
+        processing_mode={"request_body_mode": "BUFFERED_PARTIAL", "response_header_mode": "SKIP"},
+        forward_rules={"allowed_headers": {"patterns": [{"exact": ":method"}]}},
+        failure_mode_allow=True,
+        message_timeout="5s",
+    )
+    return only_for(lacks_length, settings)
 
 
 def _cleaning(options: GatewayOptions) -> Resource:
@@ -234,6 +271,7 @@ def _logs(options: GatewayOptions) -> Iterator[Resource]:
     if options.access_log:
         yield _access_log(options.access_log)
     yield _warning(*_CHUNKED_BODY)
+    yield _warning(*_STREAMED_TO_WSGI)
     # A proxy in front may be an nginx that sends the file.
     if not options.trusted_proxies:
         yield _warning(*_ACCEL_REDIRECT)
