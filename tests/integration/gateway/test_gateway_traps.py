@@ -10,8 +10,11 @@ from pathlib import Path
 
 import pytest
 from support.entry_gateway import HEAD, Gateway, running_gateway
+from support.ports import free_port
+from support.proxies import running_site
 from support.waiting import wait_until
 
+from ssgovern import blocking
 from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.model import Instance
 
@@ -92,3 +95,54 @@ def test_run_recognises_wsgi_servers(tmp_path: Path) -> None:
         "uvicorn shop:app": False,
     }.items():
         assert is_wsgi_server(command.split()) == is_wsgi, command
+
+
+def test_a_download_that_a_timeout_cuts_is_named(tmp_path: Path, warnings: Warnings) -> None:
+    """The client has seen status 200, so only the log can say why the body ends early."""
+    with running_gateway(tmp_path) as gateway:
+        gateway.load(
+            f"{HEAD}- {{forward: web}}\n---\n{{kind: call, service: web, rules: [{{timeout: 2s}}]}}"
+        )
+        with pytest.raises(http.client.IncompleteRead):
+            gateway.call("/events")
+        [warning] = warnings(gateway)
+    assert "/events" in warning
+    assert "attempt-timeout" in warning
+
+
+def test_users_who_share_a_counter_are_named_once(tmp_path: Path, warnings: Warnings) -> None:
+    """A match on the key ends one warning, and `--trusted-proxies none` the other."""
+    rules = f"""{HEAD}- {{forward: web}}
+---
+kind: limit
+service: web
+rules:
+- {{name: '用户 "a', at: gateway, rate: 99/s, by: [ip, 'header:x-user']}}
+- {{name: b, at: gateway, rate: 99/s, by: 'header:x-user', match: {{headers: {{x-user: '*'}}}}}}
+- {{name: c, at: gateway, rate: 99/s, by: 'cookie:id', match: {{path: /shop}}}}"""
+    proxied = {"x-forwarded-for": "192.0.2.1"}
+    with running_gateway(tmp_path) as gateway:
+        gateway.options = {"is_outermost": True}
+        gateway.load(rules)
+        assert gateway.status("/shop", proxied | {"cookie": "id=1"}) == 200
+        assert warnings(gateway) == []
+        gateway.options = {}
+        gateway.load(rules.replace("[ip, ", "["))
+        for _ in range(2):
+            assert "192.0.2.1" not in gateway.call("/shop", proxied).seen.values()
+        of_proxy, *of_keys = warnings(gateway)
+    assert "--trusted-proxies" in of_proxy
+    assert sorted(('用户 "a' in e, "cookie:id" in e) for e in of_keys) == [
+        (False, True),
+        (True, False),
+    ]
+
+
+def test_the_gateway_names_a_lane_that_stands_in() -> None:
+    """It happens when the service has no other instance."""
+    with running_site() as site, blocking.connect(site.node.address) as registry:
+        registry.register("web", host="127.0.0.1", port=free_port(), metadata={"lane": "gray"})
+        site.apply(f"{HEAD}- {{forward: web}}", options="")
+        flags = "--port", free_port(), "--concurrency", 1, "--trusted-proxies", "none"
+        said = site.start("gateway", *flags).says("serves").said()
+        assert said.count("members of lane gray") == 1

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.compiler import RETRIED_BODY_BYTES_MAX, TABLE
 from ssgovern.capabilities.proxy.compiling.model import DISABLED, CompiledGuard, duration, extension
+from ssgovern.capabilities.proxy.compiling.warnings import cut_response_log
 from ssgovern.capabilities.proxy.envoy.bootstrap import pipe_cluster
 from ssgovern.capabilities.proxy.reporting.settings import traced
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json, Resources, keyed
@@ -177,6 +178,7 @@ def _listener(
         rds={"route_config_name": name, "config_source": ADS},
         http_filters=[*filters, {"name": "router", "typed_config": router}],
         upgrade_configs=[{"upgrade_type": each} for each in upgrades],
+        access_log=[cut_response_log()],
         # The program worked without a proxy, so only rules may limit or change its requests,
         # apart from the headers of tracing.
         stream_idle_timeout="0s",

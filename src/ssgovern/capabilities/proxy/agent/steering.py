@@ -28,6 +28,7 @@ from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.xds.resources import Json, ResourceKey, Resources, keyed
 from ssgovern.capabilities.proxy.xds.server import AdsServer
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
+from ssgovern.capabilities.rules.sdk.warnings import standing_in
 from ssgovern.model import Instance
 from ssgovern.runtime.tasks import TaskGroup
 
@@ -241,6 +242,8 @@ class Steering:
         self._changes.update({**dict.fromkeys(followed.resources), **resources})
         self.callees[name], followed.resources = compiled, resources
         followed.faults = compiled.faults
+        if compiled.stand_ins and (before is None or before.stand_ins != compiled.stand_ins):
+            self._context.announce(f"warning: {standing_in(name, compiled.stand_ins)}")
         self._limits.update(followed.source.key, compiled.shared, own=False)
         if earlier is None or before is None or earlier.rules is not state.rules:
             return True

@@ -49,11 +49,14 @@ then takes it over. Under systemd, Envoy is killed with the command, and both ar
 SIGTERM and Ctrl-C wait for requests in flight, and end both.
 SIGUSR2 restarts this command as it is installed now, while Envoy serves. SIGHUP reopens the log.
 """
+_NO_PROXIES = ("none",)
 
 
 def _networks(
     ctx: click.Context, param: click.Parameter, given: tuple[str, ...]
 ) -> tuple[str, ...]:
+    if param.name == "trusted_proxies" and given == _NO_PROXIES:
+        return given
     try:
         return tuple(dict.fromkeys(str(network_in(e, strict=False)) for e in given))
     except ValueError as error:
@@ -81,7 +84,7 @@ def _networks(
     multiple=True,
     callback=_networks,
     metavar="NETWORK",
-    help="Believe X-Forwarded-For from these load balancers. Repeatable.",
+    help="Believe X-Forwarded-For from these load balancers, or from `none`. Repeatable.",
 )
 @click.option(
     "--proxy-protocol",
@@ -183,12 +186,13 @@ async def gateway(
         host,
         port,
         tls_port,
-        trusted_proxies,
+        () if trusted_proxies == _NO_PROXIES else trusted_proxies,
         access_log or "",
         headers_kib_max,
         proxy_protocol,
         sends_real_ip,
         read_error_pages(error_pages) if error_pages else (),
+        is_outermost=trusted_proxies == _NO_PROXIES,
     )
     ports = {scheme: each for scheme, each in (("http", port), ("https", tls_port)) if each}
     labels = {**meta, "zone": zone} if zone else meta

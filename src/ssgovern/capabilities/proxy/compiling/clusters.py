@@ -76,6 +76,8 @@ class ServiceClusters:
         self.clusters: dict[str, Resource] = {}
         self.endpoints: dict[str, Resource] = {}
         self.series: dict[str, Series] = {}
+        self.stand_ins: set[str] = set()
+        """The lanes whose members are in a cluster only because it has no other instance."""
         self._proxy, self._service = proxy, service
         # One endpoint that is no address would make Envoy reject the whole list.
         self._upstreams = [
@@ -106,7 +108,9 @@ class ServiceClusters:
         refusal = CallRefusal("route", self._service) if selector.may_fail else None
         destination = Destination(selector.to, refusal, crosses_lanes=selector.crosses_lanes)
         found = self._map.candidates(selector.lane, destination, ())
-        members = [] if isinstance(found, CallRefusal) else [each.instance for each in found]
+        chosen = [] if isinstance(found, CallRefusal) else found
+        members = [each.instance for each in chosen]
+        self.stand_ins.update(self._map.stand_ins(selector.lane, destination, chosen))
         if self._proxy.kind != "grpc":
             speakers = members or [each.instance for each in self._upstreams]
             fields["typed_extension_protocol_options"] = self._protocol(speakers, call)

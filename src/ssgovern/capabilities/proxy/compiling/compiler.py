@@ -151,12 +151,14 @@ class RuleCompiler:
         self, name: str, rules: RuleSet, instances: Sequence[Instance], left_out: list[str]
     ) -> CompiledService:
         clusters = ServiceClusters(self.proxy, name, rules.lanes, instances)
-        baseline = clusters.name_of(Selector())
         shared: tuple[SharedLimit, ...] = ()
         if self.proxy.kind == "grpc":
             host: Resource = {"routes": grpc_routes(self.proxy, rules, clusters)}
         else:
             host, shared = self._envoy_host(name, rules, clusters)
+        # Read first, because the routes may lead no call to the baseline.
+        stand_ins = tuple(sorted(clusters.stand_ins))
+        baseline = clusters.name_of(Selector())
         return CompiledService(
             host={"name": statistics_name(name), **host},
             clusters=clusters.clusters,
@@ -165,6 +167,7 @@ class RuleCompiler:
             series=clusters.series,
             shared=shared,
             faults=(_too_many(name, left_out),) if left_out else (),
+            stand_ins=stand_ins,
             is_wsgi=any(each.metadata.get("wsgi") == "true" for each in instances),
         )
 

@@ -28,10 +28,12 @@ from ssgovern.capabilities.proxy.compiling.model import (
     duration,
     extension,
 )
+from ssgovern.capabilities.proxy.compiling.warnings import warning_filter
 from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
 from ssgovern.capabilities.rules.enforcers.envoy import ENVOY_STATUSES
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate, Rule
 from ssgovern.capabilities.rules.limits import LIMIT_KEYS_MAX
+from ssgovern.capabilities.rules.sdk.warnings import lacking_key
 
 Stage = Literal["keyed", "plain", "shared"]
 STAGES: tuple[Stage, ...] = ("keyed", "plain", "shared")
@@ -128,6 +130,13 @@ def compile_limits(
             filters[LimitFilter(stage, name)] = only_for(condition, settings)
             if stage == "shared":
                 shared.append(SharedLimit(name, rule))
+        if rule.by and "ip" not in rule.by:
+            is_keyless = every(*(opposite(facts.test(key, ("*",))) for key in rule.by))
+            if not isinstance(is_keyless, bool):
+                warning = warning_filter(lacking_key(rule))
+                filters[LimitFilter("shared", f"{name}-keyless")] = only_for(
+                    every(condition, is_keyless), warning
+                )
         if rule.concurrency:
             filters |= _counter("keyed", name + ARRIVING, condition)
             filters |= _counter("shared", name, condition)

@@ -83,6 +83,8 @@ class CompiledService:
     shared: tuple[SharedLimit, ...]
     faults: tuple[str, ...]
     """Why rules that the proxy's kind supports are not obeyed. Report them as a rejection."""
+    stand_ins: tuple[str, ...] = ()
+    """The lanes whose members receive other calls, for lack of an ordinary instance."""
     is_wsgi: bool = False
     """Whether an instance has the metadata `wsgi=true`."""
 

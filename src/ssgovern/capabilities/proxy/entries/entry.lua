@@ -110,6 +110,15 @@ local function clean_forwarded(request, headers)
   name_client(headers, address:match("^%[(.*)%]") or address:match("^[^:]*"))
 end
 
+local has_warned_of_proxy = false
+
+local function warn_of_proxy(headers)
+  has_warned_of_proxy = true
+  io.stderr:write("warning: X-Forwarded-For from " .. (headers:get("x-forwarded-for") or "a peer")
+    .. " is ignored, so limits, `allow` and `deny` take all its users for one client. If it is your"
+    .. " load balancer, name it with --trusted-proxies. If you have none, use --trusted-proxies none\n")
+end
+
 -- Returns the first key, and removes all keys so that the service does not receive them.
 local function take_key(headers, places)
   local key
@@ -132,7 +141,8 @@ local function take_key(headers, places)
 end
 
 local NOT_ASKED = {["content-length"] = true, ["transfer-encoding"] = true, connection = true,
-  upgrade = true, expect = true, ["accept-encoding"] = true, ["ssg-to"] = true, ["ssg-path"] = true}
+  upgrade = true, expect = true, ["accept-encoding"] = true, ["ssg-to"] = true, ["ssg-path"] = true,
+  ["ssg-ignored"] = true}
 local RELAYED = {":status", "content-type", "location", "www-authenticate", "set-cookie", "retry-after"}
 
 local function ask(request, headers, check)
@@ -282,6 +292,7 @@ function envoy_on_request(request)
   if entry.is_behind_proxies then clean_forwarded(request, headers) end
   local mapped = (headers:get("x-forwarded-for") or ""):match("^::ffff:(%d+%.[%d.]+)$")
   if mapped then name_client(headers, mapped) end
+  if not has_warned_of_proxy and headers:get("ssg-ignored") then warn_of_proxy(headers) end
   if entry.reserved then remove_forged(headers, entry.reserved) end
   if not is_admitted(request, headers, entry) then return end
   if entry.answer then return pass_on(request, entry.answer, entry.body) end

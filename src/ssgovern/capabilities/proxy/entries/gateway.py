@@ -39,6 +39,7 @@ from ssgovern.capabilities.proxy.entries.credentials import Credentials
 from ssgovern.capabilities.proxy.entries.error_pages import REFUSAL_ROUTE
 from ssgovern.capabilities.proxy.entries.listeners import (
     HOST_HEADER,
+    IGNORED_HEADER,
     TABLE_NAME,
     GatewayOptions,
     listeners_of,
@@ -119,7 +120,7 @@ def compile_gateway(
         "ignore_port_in_host_matching": True,
         "response_headers_to_add": [header_option("server", "envoy")],
         "request_headers_to_remove": [
-            *(HOST_HEADER, PATH_HEADER),
+            *(HOST_HEADER, PATH_HEADER, IGNORED_HEADER),
             *guard.table.get("request_headers_to_remove", ()),
         ],
         "virtual_hosts": [

@@ -16,6 +16,7 @@ from ssgovern.capabilities.proxy.compiling.model import (
     Resource,
     extension,
 )
+from ssgovern.capabilities.proxy.compiling.warnings import cut_response_log, warning_log
 from ssgovern.capabilities.proxy.entries import admitting
 from ssgovern.capabilities.proxy.entries.error_pages import ErrorPage, local_replies
 from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
@@ -26,6 +27,8 @@ HOST_HEADER = "ssg-to"
 """Chooses the virtual host: first the request's host, then the domain of the entry's service."""
 LENGTH_HEADER = "ssg-length"
 """The length of a held body. Envoy does not let the agent set `content-length` itself."""
+IGNORED_HEADER = "ssg-ignored"
+"""Tells the script that the request came with an `x-forwarded-for` that was removed."""
 _LOGGED = {
     "time": "%START_TIME%",
     "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
@@ -94,6 +97,8 @@ class GatewayOptions:
     """If there are any, only these networks may connect, and only with the PROXY protocol."""
     sends_real_ip: bool = False
     error_pages: tuple[ErrorPage, ...] = ()
+    is_outermost: bool = False
+    """Whether the user has stated that no HTTP proxy is in front."""
 
 
 def listeners_of(
@@ -248,6 +253,9 @@ def _cleaning(options: GatewayOptions) -> Resource:
     if options.sends_real_ip:
         added["x-real-ip"] = client
     if not options.trusted_proxies:
+        if not options.is_outermost:
+            ignored = {"key": IGNORED_HEADER, "value": "%REQ(x-forwarded-for):1%"}
+            changes.append({"append": {"header": ignored}})
         changes.append({"remove": "x-forwarded-for"})
         added["x-forwarded-for"] = client
     for name, value in added.items():
@@ -270,23 +278,12 @@ def _client_address(trusted: Sequence[str]) -> Resource:
 def _logs(options: GatewayOptions) -> Iterator[Resource]:
     if options.access_log:
         yield _access_log(options.access_log)
-    yield _warning(*_CHUNKED_BODY)
-    yield _warning(*_STREAMED_TO_WSGI)
+    yield warning_log(*_CHUNKED_BODY)
+    yield warning_log(*_STREAMED_TO_WSGI)
+    yield cut_response_log()
     # A proxy in front may be an nginx that sends the file.
     if not options.trusted_proxies:
-        yield _warning(*_ACCEL_REDIRECT)
-
-
-def _warning(condition: str, advice: str) -> Resource:
-    """Return a log that writes a line to standard error for each request that meets a condition."""
-    request = "%REQ(:method)% %PATH(NQ:ORIG_OR_PATH):200% (%REQ(ssg-entry)%) got %RESPONSE_CODE%"
-    form = {"text_format_source": {"inline_string": f"warning: {request}: {advice}\n"}}
-    test = extension("access_loggers.filters.cel.v3.ExpressionFilter", expression=condition)
-    return {
-        "name": "warning",
-        "filter": {"extension_filter": {"name": "condition", "typed_config": test}},
-        "typed_config": extension("access_loggers.stream.v3.StderrAccessLog", log_format=form),
-    }
+        yield warning_log(*_ACCEL_REDIRECT)
 
 
 def _access_log(path: str) -> Resource:

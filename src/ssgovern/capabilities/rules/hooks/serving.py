@@ -69,6 +69,8 @@ class ServedService:
         self.group = options.get("group", DEFAULT_GROUP)
         self.place = cast("Place", place)
         self.governor: Governor = governor_of(registry)
+        if proxies is not None and not proxies:
+            self.governor.declare_no_proxies()
         connecting = {"client_name": name, **given}
         if registry is None:
             self.governor.connect_with(**connecting)

@@ -857,6 +857,7 @@ class GovernedCall(LimitedRequest):
             wider = target.lanes.candidates(lane, self._destination, {*tried, *group.opened})
             if not isinstance(wider, CallRefusal):
                 others = [each for each in wider if each.id not in tried]
+                target.maybe_warn_of_lanes(lane, self._destination, others, now_s)
         found = others or pool.upstreams
         return [each for each in found if each.rests_until_s <= now_s] or found
 

@@ -133,6 +133,10 @@ class Governor:
                 if not other._identities:  # noqa: SLF001
                     other._adopt(identity)  # noqa: SLF001
 
+    def declare_no_proxies(self) -> None:
+        """Take each `X-Forwarded-For` for a client's own claim, which needs no warning."""
+        self._runtime.has_no_proxies = True
+
     def _adopt(self, identity: CallerIdentity) -> None:
         runtime = self._runtime
         with runtime.lock:

@@ -18,8 +18,10 @@ from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.plans import LimitPlan
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
 from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
+from ssgovern.capabilities.rules.sdk.warnings import shared_counter
 
 LOG_EVERY_S = 60.0
+_EXAMINED_EVERY = 11
 
 
 class GovernedFacts(RequestFacts, Protocol):
@@ -135,6 +137,14 @@ class LimitedRequest:
             limit.logged_s = now_s
             text = f"{refusal.service}: limit {refusal.rule} rejects calls, {limit.rejected} so far"
             self._runtime.log(logging.WARNING, text)
+        # Rejections must stay cheap in a flood, so only some are examined.
+        if limit.rule.by and not limit.has_warned and limit.rejected % _EXAMINED_EVERY == 1:
+            runtime = self._runtime
+            if text := shared_counter(
+                limit.rule, self._facts, has_no_proxies=runtime.has_no_proxies
+            ):
+                limit.has_warned = True
+                runtime.log(logging.WARNING, f"{refusal.service}: {text}")
         if 0.0 < retry_after_s < inf and "retry-after" not in dict(answer.headers):
             headers = (*answer.headers, ("retry-after", str(ceil(retry_after_s))))
             refusal = refusal._replace(answer=replace(answer, headers=headers))

@@ -106,7 +106,7 @@ def lane_entered(
 class Destination:
     """A set of instances, selected by their labels, to which a route sends some or all calls."""
 
-    __slots__ = ("accepts", "crosses_lanes", "refusal")
+    __slots__ = ("accepts", "crosses_lanes", "labels", "refusal")
 
     def __init__(
         self,
@@ -115,6 +115,7 @@ class Destination:
         *,
         crosses_lanes: bool = False,
     ) -> None:
+        self.labels = labels
         self.accepts = compile_labels(labels)
         self.crosses_lanes = crosses_lanes
         """Whether an instance may be chosen whatever lane it is in.
@@ -210,6 +211,7 @@ class LimitPlan:
     __slots__ = (
         "bulkhead",
         "counted_as",
+        "has_warned",
         "key_of",
         "limiter",
         "logged_s",
@@ -223,6 +225,7 @@ class LimitPlan:
         self.limiter = limiter
         self.bulkhead = limiter if isinstance(limiter, Bulkhead) else None
         self.rejected = 0
+        self.has_warned = False
         self.logged_s = -inf
 
     def configure(self, service: str, rule: model.LimitRule) -> None:

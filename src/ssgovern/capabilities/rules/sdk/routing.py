@@ -35,13 +35,14 @@ class Selection:
 class LaneMap:
     """The instances of one service, grouped by lane."""
 
-    __slots__ = ("_baseline", "_callable", "_service", "_strict", "members")
+    __slots__ = ("_baseline", "_callable", "_labels", "_service", "_strict", "members")
 
     def __init__(
         self, service: str, upstreams: Iterable[Upstream], lanes: Sequence[LaneRule]
     ) -> None:
         self._service = service
         self._callable = [each for each in upstreams if lacks_only_health(each.instance)]
+        self._labels = {lane.name: dict(lane.members) for lane in lanes}
         self._strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
         self.members: dict[str, list[Upstream]] = {}
         """The instances of each lane.
@@ -81,3 +82,22 @@ class LaneMap:
         if strict is not None:
             return refusal_by("lane", self._service, strict, None)
         return destination.refusal or CallRefusal("empty", self._service)
+
+    def stand_ins(
+        self, lane: str, destination: Destination, chosen: Iterable[Upstream]
+    ) -> list[str]:
+        """Return the other lanes whose members were chosen, although no route asks for them."""
+        if destination.crosses_lanes or not self.members:
+            return []
+        strangers = {each.id for each in chosen} - {e.id for e in self.members.get(lane, ())}
+
+        def is_asked_for(name: str, member: Upstream) -> bool:
+            defining = self._labels.get(name, ("lane",))
+            is_named = any(label in defining for label, _ in destination.labels)
+            return is_named and destination.accepts(member.labels)
+
+        return [
+            name
+            for name, members in self.members.items()
+            if any(each.id in strangers and not is_asked_for(name, each) for each in members)
+        ]

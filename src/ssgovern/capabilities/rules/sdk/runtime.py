@@ -40,3 +40,5 @@ class GovernorRuntime:
     identity: CallerIdentity = ANONYMOUS
     """The identity used for calls that are made while no request is being served."""
     zone: str = ""
+    has_no_proxies: bool = False
+    """Whether the program has stated that no reverse proxy is in front of it."""

@@ -26,7 +26,7 @@ from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, Slid
 from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.capabilities.rules.sdk.context import CURRENT
 from ssgovern.capabilities.rules.sdk.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
-from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts
+from ssgovern.capabilities.rules.sdk.limited_request import LOG_EVERY_S, GovernedFacts
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
 from ssgovern.capabilities.rules.sdk.names import NameForm
 from ssgovern.capabilities.rules.sdk.outside import for_outside, has_own
@@ -34,6 +34,7 @@ from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
 from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
 from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
+from ssgovern.capabilities.rules.sdk.warnings import standing_in
 from ssgovern.model import Instance
 
 RETRY_WINDOW_S = 10.0
@@ -57,6 +58,7 @@ class CallTarget:
         "_is_listed",
         "_published",
         "_shared",
+        "_warned_s",
         "breaker_levels",
         "breakers",
         "calls",
@@ -110,6 +112,7 @@ class CallTarget:
         self.limits: tuple[plans.LimitPlan, ...] = ()
         self.breakers: dict[tuple[str, str], BreakerGroup] = {}
         self.selections: dict[tuple[str, Destination, CallPlan, BreakerGroup], Selection] = {}
+        self._warned_s = -inf
         self._has_list = self._is_listed = False
         self.set_rules(NO_RULES)
 
@@ -313,6 +316,15 @@ class CallTarget:
             selection = self.selections[key] = self._build(lane, destination, plan, group, now_s)
         return selection
 
+    def maybe_warn_of_lanes(
+        self, lane: str, destination: Destination, chosen: Sequence[Upstream], now_s: float
+    ) -> None:
+        """Warn if members of another lane were chosen, at most once in `LOG_EVERY_S`."""
+        is_due = now_s - self._warned_s >= LOG_EVERY_S
+        if is_due and (lanes := self.lanes.stand_ins(lane, destination, chosen)):
+            self._warned_s = now_s
+            self.runtime.log(logging.WARNING, standing_in(self.name, lanes))
+
     def rest(self, upstream: Upstream, until_s: float) -> None:
         """Prefer other instances until this time."""
         upstream.rests_until_s = until_s
@@ -352,6 +364,7 @@ class CallTarget:
             found = refusal_by("breaker", self.name, rule, rule.answer, rule.fallback)
         if isinstance(found, CallRefusal):
             return Selection(found, ejected, owner_of, inf)
+        self.maybe_warn_of_lanes(lane, destination, found, now_s)
         resting_s = [each.rests_until_s for each in found if each.rests_until_s > now_s]
         if len(resting_s) * 2 <= len(found):
             # With more at rest, the few others would be overloaded in turn.
