@@ -83,6 +83,7 @@ def govern(
                 environ,
                 start_response,
                 proxies=served.proxies,
+                claims=served.claims,
                 has_other_span=served.has_other_spans,
             )
 

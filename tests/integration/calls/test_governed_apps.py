@@ -246,3 +246,30 @@ def test_a_body_that_django_reads_as_empty_is_reported_once() -> None:
     assert done.returncode == 0, done.stderr
     warnings = [each for each in done.stderr.splitlines() if "without Content-Length" in each]
     assert [each.split()[0] for each in warnings] == ["chunked"]
+
+
+@pytest.mark.parametrize("interface", ["asgi", "wsgi"])
+@pytest.mark.parametrize("options", [{}, {"edge": True}, {"edge": False}], ids=str)
+def test_an_outside_user_chooses_no_lane_unnoticed(
+    rules_node: Any,
+    interface: str,
+    options: dict[str, bool],
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """An edge ignores the claim. A service that has not said what it is warns once."""
+    monkeypatch.delenv("SS_GOVERN_OFFLINE")
+    app: Any = FastAPI() if interface == "asgi" else flask.Flask(__name__)
+    app.get("/")(lambda: ssgovern.current_lane() + ssgovern.current_caller())
+    govern = getattr(ssgovern, interface).govern
+    app = govern(app, service="web", addresses=rules_node.address, **options)
+    client = TestClient(app) if interface == "asgi" else app.test_client()
+    for headers, claimed, warnings in (
+        ({"baggage": "a=b"}, "", 0),
+        (GRAY | {"ssg-caller": "shop"}, "grayshop", 0),
+        (GRAY, "gray", 1),
+        ({"service-lane": "gray"}, "gray", 1),
+    ):
+        believed = client.get("/", headers=headers).text.strip('"')
+        assert believed == ("" if options.get("edge") else claimed)
+        assert caplog.text.count("edge=True") == (0 if options else warnings)

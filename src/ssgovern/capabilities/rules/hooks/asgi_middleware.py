@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, TypeAlias
 
+from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.hooks.routes import asgi_route
@@ -135,7 +136,10 @@ class _AsgiSocket(_AsgiRequest):
 
 
 def admit_request(
-    guard: ServiceGuard, request: GovernedFacts, headers: Iterable[tuple[bytes, bytes]]
+    guard: ServiceGuard,
+    request: GovernedFacts,
+    headers: Iterable[tuple[bytes, bytes]],
+    claims: ClaimPolicy,
 ) -> Admission:
     """Read the caller's context from a request's ASGI headers, and ask the guard to admit it."""
     carried: dict[str, str] = {}
@@ -143,6 +147,8 @@ def admit_request(
         if raw_name in CARRIED_RAW:
             name, value = CARRIED_RAW[raw_name], raw_value.decode("latin-1")
             carried[name] = f"{carried[name]},{value}" if name in carried else value
+    if carried and (claims.is_edge or "ssg-caller" not in carried):
+        carried = claims.believed(carried)
     return Admission(guard, request, carried)
 
 
@@ -158,7 +164,7 @@ async def serve(
         request = _AsgiRequest(scope, send, served.proxies)
     headers = scope.get("headers", ())
     guard = await served.governor.load_guard(served.name, group=served.group)
-    request.admission = admission = admit_request(guard, request, headers)
+    request.admission = admission = admit_request(guard, request, headers, served.claims)
     admission.has_other_span = served.has_other_spans
     token = CURRENT.set(admission.context)
     try:

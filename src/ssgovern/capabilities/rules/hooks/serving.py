@@ -8,6 +8,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any, TypedDict, cast
 
+from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of, is_offline
@@ -43,6 +44,8 @@ class Options(Connecting, Place, total=False):
 
     proxies: Sequence[str]
     """The addresses or networks of reverse proxies whose `X-Forwarded-For` names the client."""
+    edge: bool
+    """Whether outside users reach the service, so that no request may choose its lane or caller."""
 
 
 class ServedService:
@@ -57,6 +60,10 @@ class ServedService:
         self.proxies = TrustedProxies(proxies) if (proxies := options.get("proxies")) else None
         self.is_offline = registry is None and is_offline()
         """If true, nothing is registered."""
+        edge = place.pop("edge", False if self.is_offline else None)
+        if not isinstance(edge, bool | None):
+            raise TypeError(f"edge must be True or False, not {edge!r}")
+        self.claims = ClaimPolicy(name, edge)
         middleware = getattr(_django_settings(), "MIDDLEWARE", None) or ()
         self.has_other_spans = any(str(each).startswith("opentelemetry.") for each in middleware)
         """Whether OpenTelemetry's middleware for Django records a span for each request. That span

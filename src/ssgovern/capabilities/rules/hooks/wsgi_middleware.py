@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, header_text
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.hooks.routes import wsgi_route
@@ -116,6 +117,7 @@ def serve(
     start_response: StartResponse,
     *,
     proxies: TrustedProxies | None = None,
+    claims: ClaimPolicy | None = None,
     has_other_span: bool = False,
 ) -> Iterable[bytes]:
     """Serve one request."""
@@ -123,6 +125,8 @@ def serve(
     if proxies is not None:
         request.ip = proxies.client(request.ip, request.header("x-forwarded-for"))
     carried = {name: environ[variable] for name, variable in _CARRIED if variable in environ}
+    if carried and claims is not None and (claims.is_edge or "ssg-caller" not in carried):
+        carried = claims.believed(carried)
     request.admission = admission = guard.admit(request, carried)
     admission.has_other_span = has_other_span
     token = CURRENT.set(admission.context)
