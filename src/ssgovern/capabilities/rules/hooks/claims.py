@@ -10,7 +10,7 @@ _logger = logging.getLogger("ssgovern.calls")
 
 
 class ClaimPolicy:
-    """The argument `edge` of `govern`. Only an edge need pass it the requests of governed callers."""
+    """The argument `edge` of `govern`. Except at an edge, governed callers bypass it."""
 
     def __init__(self, service: str, is_edge: bool | None) -> None:
         self.is_edge = is_edge

@@ -13,15 +13,16 @@ _HOPS_MAX = 16
 
 
 def shared_counter(rule: LimitRule, facts: RequestFacts, *, has_no_proxies: bool) -> str:
-    """Say why a limit with `by` counts a request together with those of other users, or return ""."""
+    """Say why a limit with `by` counts a request with those of other users, or return ""."""
     may_be_proxied = "ip" in rule.by and rule.at == "callee" and not has_no_proxies
     if may_be_proxied and (forwarded := facts.header("x-forwarded-for")):
         hops = (address_in(each.strip()) for each in reversed(forwarded.rsplit(",", _HOPS_MAX)))
         if address_in(facts.ip) not in hops:
             return (
                 f"limit {rule.id} has one counter for all users behind "
-                f"{facts.ip or 'the Unix socket'}, whose X-Forwarded-For is ignored. If that is your "
-                "proxy or gateway, pass it to `govern` in `proxies`. If you have none, pass proxies=[]"
+                f"{facts.ip or 'the Unix socket'}, whose X-Forwarded-For is ignored. If that is "
+                "your proxy or gateway, pass it to `govern` in `proxies`. If you have none, pass "
+                "proxies=[]"
             )
     return "" if any(compile_key(key)(facts) for key in rule.by) else lacking_key(rule)
 
@@ -29,8 +30,8 @@ def shared_counter(rule: LimitRule, facts: RequestFacts, *, has_no_proxies: bool
 def lacking_key(rule: LimitRule) -> str:
     """Return the warning of a request that has none of the values that a limit counts by."""
     return (
-        f"limit {rule.id} has one counter for all requests without {' and '.join(rule.by)}. Let its "
-        "`match` require that value with the pattern '*', and give the others a limit of their own"
+        f"limit {rule.id} has one counter for all requests without {' and '.join(rule.by)}. Let "
+        "its `match` require that value with the pattern '*', and limit the others separately"
     )
 
 
