@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import http.client
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -72,6 +73,26 @@ def test_a_chunked_body_to_wsgi_gets_its_length(
         assert gateway.call("/site/a", {"ssg-length": "1"}, "POST").seen["size"] == 100_000
         assert gateway.status("/site/a", method="DELETE") == 200
         assert [each.split()[2] for each in warnings(gateway)] == ["/site/huge", "/site/rpc"]
+
+
+def test_held_bodies_arrive_whole_in_any_interleaving(tmp_path: Path) -> None:
+    """Chunks come before and after the agent's answers, and an unfinished body blocks no other."""
+
+    def chunks() -> Iterator[bytes]:
+        yield b"first"
+        sizes = [2 * 3**power for power in range(14)] * 3
+        with ThreadPoolExecutor(8) as pool:
+            lengths = pool.map(lambda size: _length(gateway, "/site/a", size), sizes)
+            assert list(lengths) == list(map(str, sizes))
+        assert "/site/slow" not in gateway.received
+        yield b"last"
+
+    with running_gateway(tmp_path) as gateway:
+        _load_site(gateway, "forward: site")
+        with closing(http.client.HTTPConnection("127.0.0.1", gateway.port, timeout=60)) as client:
+            client.request("PUT", "/site/slow", chunks())
+            seen = json.load(client.getresponse())
+    assert (seen["size"], seen["content-length"]) == (9, "9")
 
 
 def test_a_chunked_body_streams_without_the_agent(tmp_path: Path, warnings: Warnings) -> None:
