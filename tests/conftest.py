@@ -33,6 +33,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # Hundreds of nodes are started; only the tests of telemetry want a collector with theirs.
 os.environ["SS_GOVERN_TELEMETRY_START"] = "never"
 os.environ["SS_GOVERN_REPORT"] = "off"
+os.environ["SS_GOVERN_CACHE_DIR"] = "off"
 
 # httpx tries this optional import several times for each request, and Python would search the
 # folders of all tests for it every time.

@@ -266,7 +266,8 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             _logger.warning("cannot cache service lists in %s: %s", path, error)
             return
         self._watches.cache = cache
-        self._keeping = asyncio.create_task(cache.run(), name="ssgovern lists", context=Context())
+        keeping = cache.run(lambda: runtime.open_disk(path))
+        self._keeping = asyncio.create_task(keeping, name="ssgovern lists", context=Context())
 
     def _on_upkeep_ended(self, task: asyncio.Task[None]) -> None:
         if task.cancelled() and self._closed is None:

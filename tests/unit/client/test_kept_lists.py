@@ -305,7 +305,7 @@ def test_clients_share_a_cache_directory(tmp_path: Path) -> None:
             cache.mark(view, b"c" * 16)
             cache.mark_all(every)
             cache.stop()
-            await cache.run()
+            await cache.run(lambda: runtime.open_disk(str(tmp_path)))
         for cache in (await opened(), await opened(read_only=True)):
             kept = cache.load(ORDERS)
             assert kept is not None
@@ -313,6 +313,6 @@ def test_clients_share_a_cache_directory(tmp_path: Path) -> None:
             assert [each.key for each in cache.load_matching(every)] == [ORDERS]
             assert cache.has_all(every)
             cache.stop()
-            await cache.run()
+            await cache.run(lambda: runtime.open_disk(str(tmp_path)))
 
     asyncio.run(body())

@@ -5,7 +5,7 @@ per prefix that was once cached completely.
 
 Invariants: a damaged file is ignored and never raises to the caller; every cached list came from a
 node; each service is written at most once per `WRITE_INTERVAL_S`. Several clients may share a
-directory: one writes, the others only read.
+directory: one writes, the others only read, and one of those takes over when the writer ends.
 
 Topics that must be used together, such as the instances and the rules of a service, are called
 companions. Their files are replaced in one atomic batch, so a crash leaves them at one revision.
@@ -20,7 +20,7 @@ import logging
 import struct
 import zlib
 from collections import Counter
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -42,6 +42,7 @@ from ssgovern.wire.pb import native_pb2, raw_pb2
 _logger = logging.getLogger("ssgovern.client")
 
 WRITE_INTERVAL_S = 1.0
+_TAKE_OVER_INTERVAL_S = 2.0
 
 _MAGIC = b"SSGLIST1"
 _HEADER = struct.Struct("!8sIq16s")
@@ -179,7 +180,9 @@ class Cache:
         self._note(key, None)
 
     def _note(self, key: ServiceKey, listed: tuple[TopicView[Any], bytes] | None) -> None:
-        if not self._read_only:
+        if self._read_only and listed is None:
+            self._dirty.pop(key, None)
+        else:
             self._dirty[key] = listed
             self._wakeup.set()
 
@@ -189,7 +192,7 @@ class Cache:
         The marker is written after the lists that are still pending.
         """
         name = _name_of_pattern(pattern)
-        if self._read_only or name in self._unmarked:
+        if name in self._unmarked:
             return
         if not self._whole.setdefault(name, False):
             if is_service(pattern.group):
@@ -202,8 +205,10 @@ class Cache:
 
     async def open(self) -> None:
         """Index the existing files, and delete temporary files left by an earlier run."""
-        if self._read_only:
-            return
+        if not self._read_only:
+            await self._index()
+
+    async def _index(self) -> None:
         await self._finish_batch()
         for name in self._disk.names():
             if name.endswith(_ASIDE):
@@ -214,12 +219,15 @@ class Cache:
                 self._whole[name] = True
         self._bytes = sum(self._sizes.values())
 
-    async def run(self) -> None:
+    async def run(self, open_disk: Callable[[], Disk]) -> None:
         """Flush pending changes until `stop`; then flush once more and close.
 
         Do not cancel this coroutine. That could leave a half-written temporary file, to which the
-        next write would append.
+        next write would append. A reader first waits until `open_disk` gets the write lock.
         """
+        if self._read_only and not await self._take_over(open_disk):
+            await self._disk.close()
+            return
         while not self._stopping.is_set():
             await self._wakeup.wait()
             self._wakeup.clear()
@@ -229,6 +237,26 @@ class Cache:
                     await self._stopping.wait()
         await self._flush()
         await self._disk.close()
+
+    async def _take_over(self, open_disk: Callable[[], Disk]) -> bool:
+        """Become the writer once the present one has ended. Return False if stopped before."""
+        while not self._stopping.is_set():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_TAKE_OVER_INTERVAL_S):
+                    await self._stopping.wait()
+                    break
+            try:
+                reader, self._disk = self._disk, open_disk()
+                await reader.close()
+                await self._index()
+            except BlockingIOError:
+                continue
+            except OSError as error:
+                self._warn_once("lists cannot be kept on disk: %s", error)
+            else:
+                self._read_only = False
+                return True
+        return False
 
     def stop(self) -> None:
         """Make `run` flush once more and return."""

@@ -16,6 +16,7 @@ from contextvars import Context
 from typing import Any
 
 from ssgovern.blocking import registry as blocking
+from ssgovern.client.following.cache_directory import default_cache_dir
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError
 
@@ -132,7 +133,10 @@ class RegistryLink:
         self, client: blocking.Registry | None
     ) -> tuple[Registry, asyncio.AbstractEventLoop]:
         if client is None:
-            client = self._owned = blocking.connect(**self._options)
+            options = dict(self._options)
+            if "cache_dir" not in options:
+                options["cache_dir"] = default_cache_dir(options)
+            client = self._owned = blocking.connect(**options)
         elif (usable := blocking.usable_here(client)) is not client:
             client = self._owned = usable
         return blocking.asynchronous(client)
