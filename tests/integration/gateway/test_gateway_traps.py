@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import http.client
 import json
 from collections.abc import Callable, Iterator
@@ -20,6 +21,13 @@ from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.model import Instance
 
 Warnings = Callable[[Gateway], list[str]]
+
+
+@pytest.fixture(autouse=True)
+def _collected() -> Iterator[None]:
+    yield
+    # gRPC's thread runs until its last object is collected.
+    gc.collect()
 
 
 @pytest.fixture
