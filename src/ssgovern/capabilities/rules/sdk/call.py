@@ -95,6 +95,7 @@ class CalledService(Protocol):
 
     name: str
     form: NameForm
+    is_outside: bool
     usual_s: float
     runtime: GovernorRuntime
     entrances: tuple[EntrancePlan, ...]
@@ -596,6 +597,8 @@ class GovernedCall(LimitedRequest):
             if not self._is_ended:
                 self._streaming_from = self.upstream
                 self.upstream.streams += 1
+        if self._status:
+            self._report_outcome()
 
     def closed(self) -> None:
         """Report that the caller closed a stream that has no status yet, which is no failure."""
@@ -669,6 +672,16 @@ class GovernedCall(LimitedRequest):
             lock.release()
         if runtime.counts.span_sink is not None and not self._is_traced_elsewhere:
             self._maybe_send_span(key, now_s - self._started_s)
+        if self._context.xid and (self._status or outcome_class != STATUS_CLASSES[CLOSED_STATUS]):
+            self._report_outcome()
+
+    def _report_outcome(self) -> None:
+        report, target, facts = self._context.on_call_outcome, self._target, self._facts
+        if report is not None and not target.is_outside:
+            error = self._error if self.refusal is None else "unsent"
+            call = target.name, facts.method, facts.rpc or facts.path, self._route
+            times = self._started_s, self._runtime.clock()
+            report(contexts.CallOutcome(*call, self._status, error, *times))
 
     def _end_unanswered(self, now_s: float) -> int:
         """End a call that was refused, failed or was cancelled; return its status class."""

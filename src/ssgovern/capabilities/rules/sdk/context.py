@@ -101,6 +101,19 @@ class TraceParent(NamedTuple):
         return f"00-{self.trace_id}-{span_id}-0{self.is_sampled + 2 * self.is_random}"
 
 
+class CallOutcome(NamedTuple):
+    """The result of a call to a service. `error` is an attempt's error, or `unsent`."""
+
+    service: str
+    method: str
+    path: str
+    route: str
+    status: int
+    error: str
+    started_s: float
+    ended_s: float
+
+
 class CallContext:
     """The context of the request that is being served. Treat it as immutable once it is current."""
 
@@ -116,6 +129,7 @@ class CallContext:
         "identity",
         "is_sampled",
         "lane",
+        "on_call_outcome",
         "thread",
         "xid",
     )
@@ -154,6 +168,8 @@ class CallContext:
         """The thread that received the request, if that has a deadline."""
         self.xid = self.began = ""
         """The transaction that branches join, and the last one that the request began."""
+        self.on_call_outcome: Callable[[CallOutcome], None] | None = None
+        """Set by a transaction's block. A streamed call reports at its start and at its end."""
         if "tx_xid" in carried or "tx-xid" in carried:
             # A WSGI server may join the two spellings with a comma.
             text = (carried.get("tx_xid") or carried.get("tx-xid", "")).partition(",")[0].strip()
