@@ -76,6 +76,19 @@ def test_calls_are_spread_routed_and_counted(scene: Scene) -> None:
     assert sum(each.calls for each in counted) == 7
 
 
+def test_a_transaction_sees_its_failed_calls(
+    scene: Scene, registry: ssgovern.blocking.Registry
+) -> None:
+    """A service's failure undoes it, and that of a host which gets no xid does not."""
+    other, callee = scene.callee("other", 503, is_registered=False), scene.callee("v1")
+    scene.rules(call=f"{{{IN_TURN}}}")
+    with registry.transaction(on_failed_call="undo"):
+        assert (scene.call()[0], scene.face.call(f"127.0.0.1:{other.port}")[0]) == (200, 503)
+    callee.mode = 503
+    with pytest.raises(ssgovern.Refused, match="503"), registry.transaction(on_failed_call="undo"):
+        scene.call()
+
+
 def test_other_hosts_are_untouched(scene: Scene) -> None:
     """A host that is no service gets none of our headers and no retry, but is counted."""
     other = scene.callee("other", 503, is_registered=False)

@@ -14,6 +14,7 @@ from ssgovern.client import registry as client
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
+    from ssgovern.capabilities.transactions.sdk.values import OnFailedCall
 
 
 class BlockingTransactionCalls(ABC):
@@ -40,12 +41,16 @@ class BlockingTransactionCalls(ABC):
         thread, inner = self._opened()
         return BlockingResource(thread, participant_of(inner), name, database, concurrency, timeout)
 
-    def transaction(self, name: str = "", *, timeout: float = 60.0) -> AbstractContextManager[str]:
+    def transaction(
+        self, name: str = "", *, timeout: float = 60.0, on_failed_call: OnFailedCall | None = None
+    ) -> AbstractContextManager[str]:
         """Run a `with` block in a transaction that branches join, and yield its xid."""
         from ssgovern.capabilities.transactions.sdk.blocking_resource import through
 
         thread, inner = self._opened()
-        return participant_of(inner).initiator.transaction(name, timeout, through(thread))
+        return participant_of(inner).initiator.transaction(
+            name, timeout, on_failed_call, through(thread)
+        )
 
     def clean_barrier(self, db: object, *, days: float = 7.0) -> int:
         """Delete old barrier rows of ended transactions; return their number."""

@@ -12,7 +12,11 @@ from ssgovern.client.capability import CapabilityClient, kept_with
 if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.sdk.participant import Participant
     from ssgovern.capabilities.transactions.sdk.resources import Resource
-    from ssgovern.capabilities.transactions.sdk.values import Steps, TransactionOutcome
+    from ssgovern.capabilities.transactions.sdk.values import (
+        OnFailedCall,
+        Steps,
+        TransactionOutcome,
+    )
 
 
 def participant_of(registry: RegistryBase) -> Participant:
@@ -76,7 +80,7 @@ class TransactionCalls(RegistryBase):
         return await participant_of(self).initiator.saga(id, steps, timeout, wait, name)
 
     def transaction(
-        self, name: str = "", *, timeout: float = 60.0
+        self, name: str = "", *, timeout: float = 60.0, on_failed_call: OnFailedCall | None = None
     ) -> AbstractAsyncContextManager[str]:
         """Run a block in a transaction that branches join, and yield its xid.
 
@@ -84,10 +88,14 @@ class TransactionCalls(RegistryBase):
         transaction has been undone or a try has failed; an exception undoes it. Inside another
         transaction, the block is a part of that one: its end commits nothing, and an exception
         undoes the whole.
+
+        `on_failed_call` decides whether to "undo" or "commit" if a governed call has failed and the
+        block went on. Without it, the block commits with a warning, unless it has repeated a write
+        that may have joined.
         """
         from ssgovern.capabilities.transactions.sdk.either import directly
 
-        return participant_of(self).initiator.transaction(name, timeout, directly)
+        return participant_of(self).initiator.transaction(name, timeout, on_failed_call, directly)
 
     async def transaction_outcome(
         self,

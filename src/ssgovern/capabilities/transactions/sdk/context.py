@@ -6,7 +6,7 @@ This is the only module of transactions that knows the rules' SDK, which carries
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from copy import copy
 
@@ -16,6 +16,7 @@ from ssgovern.capabilities.rules.sdk.context import (
     CallContext,
     opentelemetry_parent,
 )
+from ssgovern.capabilities.rules.sdk.context import CallOutcome as CallOutcome
 from ssgovern.capabilities.rules.sdk.own_lanes import own_lanes, wait_for_lane_rules
 from ssgovern.client.capability import CapabilityClient
 
@@ -41,6 +42,16 @@ def inside(xid: str) -> AbstractContextManager[None]:
     """Make the governed calls of a block carry an xid."""
     context = copy(CURRENT.get())
     context.xid = xid
+    return _current(context)
+
+
+def reporting_calls(
+    report: Callable[[CallOutcome], None], *, overrides: bool
+) -> AbstractContextManager[None]:
+    """Report the governed calls of a block. An outer block keeps them unless this one overrides."""
+    context = copy(CURRENT.get())
+    if overrides or context.on_call_outcome is None:
+        context.on_call_outcome = report
     return _current(context)
 
 

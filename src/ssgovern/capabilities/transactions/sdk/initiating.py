@@ -19,8 +19,10 @@ from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
 from ssgovern.capabilities.transactions.sdk.databases import database_of
 from ssgovern.capabilities.transactions.sdk.discarding import discarded
 from ssgovern.capabilities.transactions.sdk.either import EitherWith, OnLoop
+from ssgovern.capabilities.transactions.sdk.failed_calls import FailedCalls
 from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
 from ssgovern.capabilities.transactions.sdk.values import (
+    OnFailedCall,
     Refused,
     Steps,
     TransactionOutcome,
@@ -32,6 +34,7 @@ from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import (
     ClosedError,
+    InvalidArgumentError,
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
@@ -117,19 +120,27 @@ class Initiator:
         validation.check_id(self._client.namespace, arguments.text("id", transaction_id))
         return transaction_id
 
-    def transaction(self, name: str, timeout: float, on_loop: OnLoop) -> EitherWith[str]:
+    def transaction(
+        self, name: str, timeout: float, on_failed_call: OnFailedCall | None, on_loop: OnLoop
+    ) -> EitherWith[str]:
         """Return the block of a transaction that branches join."""
         name, timeout_s = arguments.text("name", name), arguments.seconds("timeout", timeout)
-        return EitherWith(lambda _: self._transaction(name, timeout_s, on_loop))
+        if on_failed_call not in (None, "undo", "commit"):
+            raise InvalidArgumentError(
+                'on_failed_call must be "undo" or "commit"', field="on_failed_call"
+            )
+        return EitherWith(lambda _: self._transaction(name, timeout_s, on_failed_call, on_loop))
 
     @asynccontextmanager
     async def _transaction(
-        self, name: str, timeout_s: float, on_loop: OnLoop
+        self, name: str, timeout_s: float, on_failed_call: OnFailedCall | None, on_loop: OnLoop
     ) -> AsyncIterator[str]:
-        coordinator = self._coordinator
+        coordinator, calls = self._coordinator, FailedCalls(on_failed_call)
         if xid := context.present_xid():
             try:
-                yield xid
+                with context.reporting_calls(calls.on_outcome, overrides=bool(on_failed_call)):
+                    yield xid
+                calls.check(xid)
             except BaseException as error:
                 # A caller that catches the error must not commit half of this block.
                 self.spoil(xid, reason_of(error))
@@ -143,10 +154,11 @@ class Initiator:
         context.mark_span(xid)
         self._open[xid] = ""
         try:
-            with context.inside(xid):
+            with context.inside(xid), context.reporting_calls(calls.on_outcome, overrides=True):
                 yield xid
             if self._open[xid]:
                 raise Refused(f"transaction {xid} was undone: {self._open[xid]}")
+            calls.check(xid)
         except BaseException as error:
             wait_s = _PHASE_TWO_S if isinstance(error, Exception) else 0.0
             reason = self._open[xid] or reason_of(error)

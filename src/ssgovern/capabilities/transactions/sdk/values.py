@@ -14,6 +14,7 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 
 Steps: TypeAlias = Iterable[tuple[str, object]]
 """Pairs of a resource's name and a payload: bytes, or any value that JSON can hold."""
+OnFailedCall: TypeAlias = Literal["undo", "commit"]
 TransactionState: TypeAlias = Literal[
     "unknown", "open", "committing", "committed", "undoing", "undone"
 ]
