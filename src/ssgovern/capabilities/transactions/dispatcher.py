@@ -100,7 +100,9 @@ class Dispatcher:
         self._repeats: Timers[_Order] = Timers()
         self._absences: Timers[_Worker] = Timers()
         self._newcomers: Timers[_Worker] = Timers()
-        self.sent = self.failed = 0
+        self.sent = self.failed = self.sent_to_other_lanes = 0
+        self.taken_over: dict[tuple[str, str], None] = {}
+        """The namespaces and resources whose orders went to another lane. The owner clears it."""
 
     def __repr__(self) -> str:
         return f"<Dispatcher transactions={len(self._orders)} workers={len(self._workers)}>"
@@ -302,6 +304,9 @@ class Dispatcher:
         order.place[order] = None
 
     def _lease(self, order: _Order, worker: _Worker, now_ms: float) -> None:
+        if order.route and order.route[2] in (_STEPS, _ENDINGS) and order.route[3] == _ANY_LANE:
+            self.sent_to_other_lanes += 1
+            self.taken_over[order.route[:2]] = None
         self._withdraw(order)
         order.worker, order.place = worker, worker.leases
         order.place[order] = None

@@ -48,6 +48,11 @@ def families(service: TransactionService) -> Iterator[Metric]:
         "ssgovern_transactions_orders", "Instructions sent to workers", service.dispatcher.sent
     )
     yield CounterMetricFamily(
+        "ssgovern_transactions_orders_to_other_lanes",
+        "Instructions sent to a worker in a lane that is not their own",
+        service.dispatcher.sent_to_other_lanes,
+    )
+    yield CounterMetricFamily(
         "ssgovern_transactions_order_failures",
         "Instructions that failed or got no answer",
         service.dispatcher.failed,

@@ -12,6 +12,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
+from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
 from ssgovern.api.native.capabilities import NativeRequest
@@ -26,6 +27,7 @@ from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.node.lifecycle import RunContext
 from ssgovern.replication.primary import NO_WAITER, Waiter
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb
 from ssgovern.wire.records import APPLY_VERSION_WITH_STEP_RESULTS
@@ -71,6 +73,7 @@ class TransactionService:
         self.forgotten_early = 0
         """How many ids this node has had forgotten before their time, for `ids_max`."""
         self._warn_at_ms = 0.0
+        self._warnings = HourlyWarnings(_logger)
         self._arriving: dict[ShardId, list[str]] = {}
         """The transactions of newly led shards that the dispatcher does not know yet."""
         self._changed: dict[str, pb.Transaction] = {}
@@ -280,10 +283,25 @@ class TransactionService:
                 wait.call.release(error)
         for worker, response in self.dispatcher.take_deliveries(now_ms).items():
             self._end_poll(worker, response)
+        if self.dispatcher.taken_over:
+            self._warn_of_lanes()
         if self._answered is not None:
             self._answered.flush_released()
             self._answered = None
         self._schedule_tick()
+
+    def _warn_of_lanes(self) -> None:
+        patterns = self.settings.any_lane.replace(",", " ").split()
+        for namespace, resource in self.dispatcher.taken_over:
+            if not any(fnmatchcase(resource, each) for each in patterns):
+                self._warnings.warn(
+                    "resource %s/%s has only workers in lanes, so a test version runs transactions"
+                    " from outside its lane: start a worker without a lane, or name the resource"
+                    " in transactions.any_lane",
+                    namespace,
+                    resource,
+                )
+        self.dispatcher.taken_over.clear()
 
     def _follow_changes(self) -> None:
         changed, self._changed = self._changed, {}

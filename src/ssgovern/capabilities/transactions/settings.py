@@ -6,11 +6,11 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ssgovern.node.config.keys import Section
+from ssgovern.node.config.keys import Allowed, Section
 
 
 class TransactionsSettings(Section):
-    """`[transactions]`: how long a repeated saga or message gets its first outcome."""
+    """`[transactions]`: how long ids are kept, and which resources any lane may serve."""
 
     ids_kept_days: Annotated[
         float,
@@ -24,3 +24,8 @@ class TransactionsSettings(Section):
             description="most such ids in the cluster, at 29 bytes each; the oldest go first",
         ),
     ] = 10_000_000
+    any_lane: Annotated[
+        str,
+        Allowed("names or patterns (mail.*), separated by commas", several=True),
+        Field(description="resources that a lane's workers may take over without a warning"),
+    ] = ""

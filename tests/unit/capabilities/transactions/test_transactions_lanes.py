@@ -7,10 +7,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from itertools import count
 
+import pytest
 from support.shops import Shop, in_a_shop
 
 import ssgovern
 from ssgovern import Refused, Step
+from ssgovern.capabilities.transactions.metrics import families
+from ssgovern.capabilities.transactions.settings import TransactionsSettings
 
 _ids = count()
 
@@ -101,3 +104,26 @@ async def test_a_worker_enters_a_lane_late_and_stays_until_it_stops(shop: Shop) 
         await asyncio.sleep(10)
         await asyncio.gather(*(pay(shop, "") for _ in range(4)))
     assert seen == ["do of base at base"] * 8
+
+
+@pytest.mark.parametrize("is_meant", [False, True])
+def test_a_lane_that_takes_over_is_reported(
+    is_meant: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Each instruction from outside the lane counts, and the node warns once."""
+
+    @in_a_shop
+    async def run(shop: Shop) -> None:
+        if is_meant:
+            shop.service.settings = TransactionsSettings(any_lane="x, wal*")
+        async with wallet(shop, "gray", []):
+            for lane in ("gray", "", "blue"):
+                await pay(shop, lane)
+            async with wallet(shop, "", []):
+                await asyncio.sleep(1)
+                await pay(shop, "blue")
+        assert caplog.text.count("default/wallet has only workers in lanes") == (not is_meant)
+        values = {each.name: each.samples[0].value for each in families(shop.service)}
+        assert values["ssgovern_transactions_orders_to_other_lanes"] == 2
+
+    run()
