@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import datetime
@@ -13,7 +14,7 @@ from ssgovern.capabilities.transactions.limits import LISTED_MAX
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, print_table, visible
-from ssgovern.errors import NotFoundError, RevisionConflictError
+from ssgovern.errors import NotFoundError, PermissionDeniedError, RevisionConflictError
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.bodies import TransactionStatus
@@ -32,6 +33,10 @@ worker reports that an instruction can never succeed, after five minutes without
 after a restore. Fix the cause and retry it, or do the branch's work by hand and settle it.
 """
 _PAYLOAD_CHARS_MAX = 200
+_DROPPED = (
+    "its sender may have committed. After an abort, its steps never run. Look into the sender's"
+    " database; --drop-message states that you have."
+)
 
 _limit = click.option(
     "--limit",
@@ -216,14 +221,31 @@ async def _retry_all(operator: TransactionOperator) -> tuple[int, int, bool]:
 
 @transactions.command()
 @_id
+@click.option("--drop-message", is_flag=True, help="Drop a message without a warning or question.")
 @client_command
-async def abort(target: Target, /, id_: str) -> None:
+async def abort(target: Target, /, id_: str, drop_message: bool) -> None:
     """Undo an open transaction. A commit is never reversed.
 
-    An aborted message is dropped, even if its initiator has committed. A saga that was restored,
-    or that repeats a forgotten id, is undone in all its steps, even if it had committed.
+    On a terminal, it asks before it drops a message. A saga that was restored, or that repeats a
+    forgotten id, is undone in all its steps, even if it had committed.
     """
+    if not drop_message:
+        await _warn_of_message(target, id_)
     await _intervene(target, id_, "abort")
+
+
+async def _warn_of_message(target: Target, id_: str) -> None:
+    async with _operating(target) as operator:
+        try:
+            shown = (await operator.show(id_)).unfinished
+        except PermissionDeniedError:
+            # The right to abort does not include the right to read.
+            click.echo(visible(f"Warning: if {id_} is a message, {_DROPPED}"), err=True)
+            return
+    if shown is not None and (shown.pattern, shown.state) == ("message", "open"):
+        click.echo(visible(f"Warning: {id_} is a message, and {_DROPPED}"), err=True)
+        if sys.stdin.isatty() and not click.confirm("Drop it?", err=True):
+            raise click.ClickException("the message was not dropped")
 
 
 @transactions.command()

@@ -74,6 +74,10 @@ _OWN = {
     "settle": ("Settle", "标记为已处理"),
     "ask_retry": ("Send the instructions of {id} again now?", "现在重新发送 {id} 的指令？"),
     "ask_abort": ("Undo {id}?", "回滚 {id}？"),
+    "ask_drop": (
+        "Drop the message {id}? Its sender may have committed, and its steps will never run.",
+        "丢弃消息 {id}？发送方可能已经提交，而它的步骤将永远不会执行。",
+    ),
     "ask_settle": (
         "Have you done this branch's work on {resource} by hand? It gets no more instructions.",
         "您是否已手动完成此分支在 {resource} 上的工作？它将不再收到指令。",
