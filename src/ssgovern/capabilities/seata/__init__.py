@@ -8,6 +8,7 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.seata.discovery
+    import ssgovern.capabilities.seata.doctor
     import ssgovern.capabilities.seata.port
     import ssgovern.capabilities.seata.settings
 
@@ -22,6 +23,7 @@ def _describe() -> Capability[here.discovery.SeataCluster, here.settings.SeataSe
         service=lambda: here.discovery.SeataCluster,
         settings=lambda: here.settings.SeataSettings,
         run=lambda: here.port.run,
+        doctor=lambda: here.doctor.check,
         derived_items=lambda: here.discovery.GroupMappings,
     )
 

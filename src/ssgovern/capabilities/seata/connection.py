@@ -44,7 +44,9 @@ class SeataServer:
     ) -> None:
         self.context, self.settings, self.coordinator = context, settings, coordinator
         self.advertised = advertised
-        self.participants = Participants(coordinator, context.backend.runtime.wall_ms)
+        self.participants = Participants(
+            coordinator, context.backend.runtime.wall_ms, settings.distinct_databases
+        )
         self.connections: dict[SeataConnection, None] = {}
         self._logged: set[tuple[str, str]] = set()
 

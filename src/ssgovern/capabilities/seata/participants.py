@@ -13,11 +13,13 @@ from typing import Protocol
 
 from ssgovern.capabilities.seata import limits, wire
 from ssgovern.capabilities.seata.requests import MODES, SeataClient
+from ssgovern.capabilities.seata.spellings import check_spellings
 from ssgovern.capabilities.seata.wire import BranchStatus, FrameKind, Type
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.limits import REQUEST_BYTES_MAX
 from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.node")
@@ -41,7 +43,10 @@ class Participant(Protocol):
 class Participants:
     """The connections that have announced resources. Run `serve`, `offer` and `clean`."""
 
-    def __init__(self, coordinator: Coordinator, wall_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, coordinator: Coordinator, wall_ms: Callable[[], int], distinct_databases: str
+    ) -> None:
+        self._distinct_databases, self._warnings = distinct_databases, HourlyWarnings(_logger)
         self._coordinator, self._wall_ms = coordinator, wall_ms
         self._worker = Worker(coordinator.client, self._carry_out, room=limits.ORDERS_MAX)
         self.serve = self._worker.run
@@ -87,6 +92,8 @@ class Participants:
         while True:
             await self._changed.wait()
             self._changed.clear()
+            for each in check_spellings(self._serving, self._distinct_databases):
+                self._warnings.warn("%s (%s): %s", each.problem, each.detail, each.remedy)
             self._worker.offer(
                 pb.Offer(
                     namespace=self._coordinator.namespace,

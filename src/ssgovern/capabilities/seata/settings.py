@@ -73,6 +73,11 @@ class SeataSettings(ProtocolSection):
         Allowed("PATTERN=DOMAIN, such as pay_*=pay; several with commas", several=True),
         Field(description="service groups whose transactions get a shard of their own"),
     ] = ""
+    distinct_databases: Annotated[
+        str,
+        Allowed("names or patterns (shop_*), separated by commas", several=True),
+        Field(description="names that different databases share, such as those of shards"),
+    ] = ""
 
     def allows(self, address: str) -> bool:
         """Whether a client at an IP address may connect."""

@@ -19,12 +19,13 @@ from ssgovern.client.values import ClusterStatus
 from ssgovern.health.checklist import host_of
 from ssgovern.health.findings import Finding
 from ssgovern.health.nodes import Facts
-from ssgovern.model import SHARDS, NodeId, ShardId
+from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
 from ssgovern.service.placement import mask_of, mask_to_wire
+from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb import model_pb2, native_pb2
 
 M = TypeVar("M", bound=Message)
 
@@ -46,6 +47,15 @@ class DoctorVisit(NamedTuple):
         """Whether the cluster has several nodes, and other machines can reach them."""
         nodes = self.status.nodes
         return len(nodes) > 1 and not all(is_loopback(host_of(each.address)) for each in nodes)
+
+    def served_by(self, protocol: str) -> list[Registry]:
+        """Return the clients of the namespaces that a protocol's port serves on some node."""
+        names = {
+            each.settings.get(f"{protocol}.namespace")
+            for each in self.facts.values()
+            if each.settings.get(f"{protocol}.port", "0") != "0"
+        }
+        return [each for each in self.namespaces if each.namespace in names]
 
 
 DoctorCheck = Callable[[DoctorVisit], AsyncIterator[Finding]]
@@ -81,3 +91,12 @@ async def ask_every_primary(
 
     answers, _ = split_errors(await ask_nodes(filter(None, led), ask))
     return list(answers.values())
+
+
+async def stored_instances(registry: Registry, key: ServiceKey) -> Sequence[model_pb2.Instance]:
+    """Return a service's instances with the fields that the SDK omits, such as their protocol."""
+    request, deadline = native_pb2.GetRequest(service=key_to_wire(key)), registry._deadline(None)
+    response = await registry._session.call(
+        MessageType.GET, request, native_pb2.GetResponse, deadline, repeatable=True, key=key
+    )
+    return response.instances
