@@ -15,6 +15,7 @@ from ssgovern.health.backups import advise_backups
 from ssgovern.health.causes import remedy_for
 from ssgovern.health.findings import Finding, Level, by_node, grouped, named, span
 from ssgovern.health.nodes import Facts
+from ssgovern.health.restores import check_restores
 from ssgovern.health.tokens import check_tokens
 from ssgovern.model.hosts import is_loopback
 from ssgovern.wire.pb.access_pb2 import AccessChanged
@@ -382,6 +383,7 @@ def check_access(
     actions |= {name: set(each) for name, each in built_in.items()}
     yield from _merged({node: _anonymous(each.settings, actions) for node, each in facts.items()})
     yield from check_tokens(state.tokens, facts, now_ms)
+    yield from check_restores(state)
 
 
 def check_denials(entries: Iterable[AuditEntry], now_ms: int) -> Iterator[Finding]:

@@ -514,6 +514,22 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
         _NEW_TOKEN,
     ),
+    "restored-access": (
+        (
+            "credentials that were revoked or changed after the backup of {day} (UTC) work again",
+            "在 {day}（UTC）的备份之后吊销或修改的凭据已重新生效",
+        ),
+        (
+            (
+                "repeat the later revocations of tokens and API keys, and the changes of users,"
+                " passwords and roles. Then run `ss-govern access confirm-restore`."
+            ),
+            (
+                "请重做此后对令牌和 API 密钥的吊销，以及对用户、密码和角色的修改，"
+                "然后运行 `ss-govern access confirm-restore`。"
+            ),
+        ),
+    ),
     "majority-lost": (
         (
             "the cluster had no majority and accepted no writes for {lasted}, until {until}",

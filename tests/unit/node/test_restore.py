@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -124,11 +125,18 @@ def access_at(machine: StoppedMachine, path: str) -> AccessChange:
     return access_store.load(machine.open_disk(path)).whole()
 
 
+def assert_access_is_restored(machine: StoppedMachine) -> None:
+    restored = access_at(machine, NEW)
+    *roles, mark = restored.roles
+    assert (mark.name.startswith("unconfirmed-restore-"), mark.grants) == (True, ())
+    assert replace(restored, roles=tuple(roles)) == ACCESS.whole()
+
+
 def test_access_state_is_restored() -> None:
     """Users, tokens and roles are restored unchanged."""
     machine = backed_up()
     run(restore(machine))
-    assert access_at(machine, NEW) == ACCESS.whole()
+    assert_access_is_restored(machine)
 
 
 def test_a_damaged_file_of_access_does_not_keep_the_instances_out_of_a_backup() -> None:
@@ -179,7 +187,7 @@ def test_a_restore_is_crash_safe() -> None:
         assert instances_of(found.states[SHARD]) == ["a", "b"]
         assert instances_of(found.states[OTHER]) == ["c"]
         assert found.wal.promises[0] == EPOCH
-        assert access_at(machine, NEW) == ACCESS.whole()
+        assert_access_is_restored(machine)
 
     assert crash_everywhere(backed_up, restore, check) > 20
 

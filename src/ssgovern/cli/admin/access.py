@@ -18,6 +18,7 @@ from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.client.operating.access import AccessAdministration, TokenUses
+from ssgovern.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
 
 _EXAMPLES = """\b
@@ -43,6 +44,21 @@ def access() -> None:
 
 
 access.add_command(init)
+
+
+@access.command("confirm-restore")
+@client_command
+async def confirm_restore(target: Target) -> int:
+    """Confirm that you have repeated the revocations that a restore undid.
+
+    Until then, `doctor` warns that revoked tokens and old passwords work again.
+    """
+    async with connected(target) as registry:
+        administration = AccessAdministration(registry)
+        marks = restore_marks((await administration.show()).state)
+        for mark in marks:
+            await administration.remove_role(mark)
+    return print_done(target, "the restore is confirmed" if marks else "no restore is unconfirmed")
 
 
 @access.command()

@@ -425,6 +425,11 @@ def restore(
         facts[name] = Cell(advice, "warn")
     if restored.access:
         facts["access"] = f"{access_text(found.manifest)}, as of the backup"
+        facts["caution"] = Cell(
+            "revoked tokens and old passwords work again: repeat the changes made since the"
+            " backup, then run `ss-govern access confirm-restore`",
+            "warn",
+        )
     print_facts(facts)
     if not restored.access:
         click.echo(f"Set up access control: ss-govern access init --data-dir {data_dir}")

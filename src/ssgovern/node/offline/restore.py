@@ -20,13 +20,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capability import make_part
-from ssgovern.controller.access import AccessState
+from ssgovern.controller.access import AccessChange, AccessState, Role
 from ssgovern.controller.rows import first_epoch
 from ssgovern.errors import ConfigError, CorruptionError
+from ssgovern.health.restores import RESTORE_MARK
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.node.access import store as access_store
 from ssgovern.node.membership import identity as identities
@@ -115,7 +117,9 @@ async def restore_backup(
         },
     )
     if access:
-        await access_store.save(root, access)
+        taken_at = datetime.fromtimestamp(manifest.taken_at_ms / 1000, UTC)
+        mark = Role(f"{RESTORE_MARK}{taken_at:%Y-%m-%d}", ())
+        await access_store.save(root, access.changed(AccessChange(roles=(mark,))))
     await identities.create(root, identity)
     await markers.remove_marker(root, markers.RESTORING)
     there = {saved.shard for saved in manifest.shards}
