@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
+    import ssgovern.capabilities.consul.doctor
     import ssgovern.capabilities.consul.port
     import ssgovern.capabilities.consul.settings
 
@@ -20,6 +21,7 @@ def _describe() -> Capability[None, here.settings.ConsulSettings]:
         "consul",
         settings=lambda: here.settings.ConsulSettings,
         run=lambda: here.port.run,
+        doctor=lambda: here.doctor.check,
     )
 
 

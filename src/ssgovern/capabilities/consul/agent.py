@@ -9,6 +9,7 @@ had it, so several hosts can use the same ID. Otherwise it means that of the onl
 from __future__ import annotations
 
 import hashlib
+import logging
 from collections.abc import Callable
 from functools import partial
 
@@ -48,7 +49,10 @@ from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
 )
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.wire.pb import model_pb2
+
+_logger = logging.getLogger("ssgovern.consul")
 
 _Find = Callable[[str, str], ConsulEntry | None]
 _HEALTH_STATUSES = {PASSING: 200, WARNING: 429, CRITICAL: 503}
@@ -70,6 +74,7 @@ class AgentRoutes:
         self._directory = directory
         self._reads = reads
         self._registrations = Registrations(context, directory, reads)
+        self._warnings = HourlyWarnings(_logger)
 
     def routes(self) -> list[ConsulRoute]:
         """Return the routes."""
@@ -132,6 +137,17 @@ class AgentRoutes:
         entry = await self._with_id(call, call.request.path["id"])
         if not await self._registrations.remove(call.caller, entry):
             raise _unknown_service(call.request.path["id"])
+        if (
+            entry.extras.node.lower() != self._node(call).lower()
+            and not self._settings.shared_agent
+        ):
+            self._warnings.warn(
+                "%s deregistered %r of %s, because it has no service with that ID itself: give each"
+                " host's service its own ID, or set consul.shared_agent if you mean that",
+                self._node(call),
+                entry.extras.id,
+                entry.extras.node,
+            )
         return Response()
 
     async def _with_id(self, call: ConsulCall, service_id: str) -> ConsulEntry:
@@ -292,6 +308,14 @@ class AgentRoutes:
         service, checks = sent.inner("service"), list(definitions.checks_in(sent, None))
         described, is_known = await self._node_in(sent)
         node = AgentNode(described.node, described.node_address)
+        is_unchecked = service.pairs("meta").get(definitions.UNCHECKED) == "true"
+        if not is_unchecked and any(map(_asks_for_probe, checks)):
+            self._warnings.warn(
+                "catalog/register does not run the Definition of a check, so the checks of node"
+                " %.200r keep their status: use agent/service/register, or give the service the"
+                " Meta unchecked=true if another program updates them",
+                node.name,
+            )
         wanted = None
         if service.values:
             wanted = definitions.read_service(service, service.get("service", str), node)
@@ -360,6 +384,14 @@ class AgentRoutes:
         elif found := await directory.awaited(partial(directory.with_check, node, check_id)):
             await self._registrations.remove_check(call.caller, found, check_id)
         return TRUE
+
+
+def _asks_for_probe(check: BodyFields) -> bool:
+    definition = check.values.get("definition")
+    # Go's client always sends a Definition, with empty targets.
+    return isinstance(definition, dict) and any(
+        target for kind, target in definition.items() if kind.lower() in ("http", "tcp", "grpc")
+    )
 
 
 def _unknown_service(service_id: str) -> NotFoundError:

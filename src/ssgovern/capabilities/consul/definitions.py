@@ -23,6 +23,8 @@ from ssgovern.wire.pb import model_pb2
 
 TAGS = "tags"
 """The metadata key under which an instance's Consul tags are stored, joined by commas."""
+UNCHECKED = "unchecked"
+"""The metadata key whose value `true` states that the nodes need not check a service."""
 PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 STATES = {
     PASSING: model_pb2.CHECK_STATE_PASSING,

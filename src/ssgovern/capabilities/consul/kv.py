@@ -259,6 +259,7 @@ class KeyRoutes:
         keys = [each.key for each in await self._store.read_prefix(key, values=False)]
         if not all(self._allows(call, PUBLISH, each) for each in keys):
             raise rejected(403, f"Permission denied: not all keys under {key!r} may be deleted")
+        self._store.warn_of_tree_deletion(call.caller, keys)
         for each in keys:
             # There may be very many keys, so extend the request's deadline for each deletion.
             async with call.request.waiting(0, lambda: None):
@@ -293,6 +294,9 @@ class KeyRoutes:
         if plan.errors:
             errors = [{"OpIndex": at, "What": what} for at, what in plan.errors.items()]
             return json_response({"Results": None, "Errors": errors}, 409)
+        trees = tuple(each.key for each in operations if each.verb == "delete-tree")
+        deleted = [k for k, e in plan.changes.items() if e.value is None and k.startswith(trees)]
+        self._store.warn_of_tree_deletion(call.caller, deleted)
         results = [
             {"KV": _document(key, state if shows_value else state._replace(value=b""))}
             for key, state, shows_value in plan.results

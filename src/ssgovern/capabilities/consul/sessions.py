@@ -8,6 +8,7 @@ session's shard can confirm that the session has ended.
 from __future__ import annotations
 
 import asyncio
+import logging
 import re
 import uuid
 from collections.abc import Iterator
@@ -37,11 +38,13 @@ from ssgovern.capabilities.consul.session_rights import CREATOR, SessionRights
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2
 
 GROUP = "consul-sessions"
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_logger = logging.getLogger("ssgovern.consul")
 _TTL_MS_MAX = 86_400_000
 _LOCK_DELAY_MS_DEFAULT, _LOCK_DELAY_MS_MAX = 15_000, 60_000
 
@@ -154,6 +157,7 @@ class SessionRoutes:
         rights: SessionRights,
     ) -> None:
         self._rights = rights
+        self._warnings = HourlyWarnings(_logger)
         self._context = context
         self._settings = settings
         self._sessions = sessions
@@ -197,6 +201,14 @@ class SessionRoutes:
             "behavior": behavior,
             "lock_delay": f"{_lock_delay_ms(sent)}ms",
         }
+        # Consul ties a session to its agent's health, unless the client sends an empty list.
+        is_untied = not checks and [] in (sent.values.get("checks"), sent.values.get("nodechecks"))
+        if not metadata["ttl"] and not is_untied:
+            self._warnings.warn(
+                "the Consul client at %s creates a session without a TTL, whose locks stay held if"
+                " its host dies: give it a TTL, or an empty list of NodeChecks if you mean that",
+                call.caller.address,
+            )
         if call.caller.principal is not None:
             metadata[CREATOR] = call.caller.principal.credential
         return json_response({"ID": await self._sessions.create(call.caller.address, metadata)})

@@ -48,12 +48,14 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.consul")
 
 _NOBODY = Caller(None, "")
 _RELEASE_PREFIX_CHARS_MAX = 120
+_NAMED_MAX = 10
 _SEMAPHORE = "/.lock"
 """The suffix of the key in which a Consul semaphore lists its holders."""
 
@@ -84,6 +86,8 @@ class KeyStore:
         self._as_node = ItemsFor.client(context, _NOBODY).unrestricted()
         self._sessions = sessions
         self._namespace, self._group = settings.namespace, settings.kv_group
+        self._is_group_chosen = "kv_group" in settings.model_fields_set
+        self._warnings = HourlyWarnings(_logger)
         self.copy = KeyCopy(context, self._namespace, self._group)
         every_key = ServiceKey(self._namespace, self._group, "*")
         self.session_rights = SessionRights(context.access, self.copy, every_key)
@@ -237,6 +241,19 @@ class KeyStore:
                 if await self._publish(items, found, change):
                     return True
         raise _too_busy(key)
+
+    def warn_of_tree_deletion(self, caller: Caller, keys: Sequence[str]) -> None:
+        """Name the keys of a recursive delete, unless an operator has chosen their group."""
+        if keys and not self._is_group_chosen:
+            more = f" and {len(keys) - _NAMED_MAX} more" if len(keys) > _NAMED_MAX else ""
+            self._warnings.warn(
+                "a recursive delete by the Consul client at %s covers %s in the default group,"
+                " where other programs keep their configuration too. `ss-govern changes` shows how"
+                " to restore items. Set consul.kv_group to a group of its own, or to `default` if"
+                " you mean to share it",
+                caller.address,
+                ", ".join(keys[:_NAMED_MAX]) + more,
+            )
 
     async def _prepare_lock(self, key: str) -> None:
         if self._is_protected(key):

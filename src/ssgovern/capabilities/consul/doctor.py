@@ -1,0 +1,41 @@
+"""`doctor`'s check for Consul services that would stay healthy on a dead host."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+from ssgovern.capabilities.consul.definitions import UNCHECKED
+from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
+from ssgovern.cli.output import counted
+from ssgovern.client.registry import Registry
+from ssgovern.health.findings import Finding
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+
+_NAMED_MAX = 10
+
+
+async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
+    """Name the services with an instance for which the nodes run no check."""
+    for registry in visit.served_by("consul"):
+        services = await registry.services(group=DEFAULT_GROUP)
+        names = [each.service for each in services if await _is_unchecked(registry, each.service)]
+        if names:
+            yield Finding(
+                "consul-unchecked",
+                "advice",
+                f"{counted(len(names), 'Consul service')} would stay healthy on a dead host",
+                (
+                    "register each instance with a check through agent/service/register, or with"
+                    " the Meta unchecked=true if it needs none."
+                ),
+                ", ".join(sorted(names)[:_NAMED_MAX]),
+            )
+
+
+async def _is_unchecked(registry: Registry, service: str) -> bool:
+    key = ServiceKey(registry.namespace, DEFAULT_GROUP, service)
+    return any(
+        each.persistent and not each.checks and each.metadata.get(UNCHECKED) != "true"
+        for each in await stored_instances(registry, key)
+        if each.foreign.protocol == "consul"
+    )
