@@ -50,7 +50,7 @@ maintenance: false
 protocols:
   nacos: 0 # 8848
   eureka: 0 # 8761
-  consul: 0 # 8500
+  consul: 0 # 8500; in a new cluster, also set settings.consul.kv_group to consul
   zookeeper: 0 # 2181
   dns: 0 # 8600
   spring-config: 0 # 8888

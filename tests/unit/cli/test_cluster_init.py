@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import socket
@@ -255,3 +256,24 @@ def test_the_installer_learns_of_a_backup_folder_on_another_disk(tmp_path: Path)
     file.write_text('[backup]\ndir = "/mnt/other disk"\n')
     done = CliRunner().invoke(app, ["cluster", "probe", "--config", str(file), "--folders"])
     assert "/mnt/other disk" in done.output.splitlines()
+
+
+@pytest.mark.parametrize("group", ["consul", "default"])
+def test_only_a_new_cluster_gets_a_group_for_consuls_keys(
+    group: str, written: Path, tmp_path: Path
+) -> None:
+    """Added and restored nodes find the keys where the first nodes keep them."""
+    out = shutil.copytree(written, tmp_path / "copy")
+    if group == "default":
+        # As release 0.5.0 wrote them.
+        [file], settings = (out / "operator").glob("*.json"), out / "node-1/ss-govern.toml"
+        choices = json.loads(file.read_text())
+        del choices["kv_group"]
+        file.write_text(json.dumps(choices))
+        settings.write_text(settings.read_text().replace('kv_group = "consul"', ""))
+    init(tmp_path / "restored", f"{THREE} --ports consul --keys-from {out}/operator")
+    init(tmp_path / "rebuilt", f"{THREE} --ports consul --rebuild-from {out}/node-1")
+    for folder in (out, tmp_path / "rebuilt"):
+        init(folder, "10.0.0.5 --add --id 5")
+    for node in ("copy/node-1", "copy/node-5", "restored/node-1", "rebuilt/node-5"):
+        assert config_in(tmp_path / node).section("consul").kv_group == group

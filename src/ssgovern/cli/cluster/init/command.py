@@ -12,6 +12,7 @@ import json
 import os
 import re
 import shlex
+import tomllib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -204,7 +205,7 @@ def init(
         if keys_from:
             hint = "--keys-from needs the folder `operator` that `cluster init` wrote"
             operator, old, _ = _read_operator(keys_from, hint, gateway=gateway)
-            token_id = old.first_token_id
+            token_id, kv_group = old.first_token_id, old.kv_group
             if kubernetes:
                 hint = "put a token with that role there, from `ss-govern access tokens create`"
                 operator |= _read(keys_from, hint, "collector.token", "gateway.token")
@@ -213,13 +214,16 @@ def init(
             operator, token_id = folders.rebuilt_files(
                 _read(rebuild_from, hint, *folders.SHARED), now
             )
+            kv_group = _kv_group_in(rebuild_from / "ss-govern.toml")
         else:
             operator, token_id = folders.founding_files(now)
+            kv_group = "consul"
         seata, sentinel = (",".join(_listed(each)) for each in (seata_networks, sentinel_networks))
         served = _ports(ports, seata=seata, sentinel=sentinel)
         if "skywalking" in served and not collector:
             raise click.UsageError("--ports skywalking needs --collector, which serves that port")
-        shared = folders.Shared(served, seata, _listed(names), token_id, sentinel)
+        kv_group = kv_group if "consul" in served else ""
+        shared = folders.Shared(served, seata, _listed(names), token_id, sentinel, kv_group)
         known = []
     first_id = first_id or 1 + max((node.id for node in known), default=0)
     new = [
@@ -253,6 +257,11 @@ def init(
         line = folders.first_token_hash(operator, shared)
         click.echo(_REBUILT.format(operator=out / _OPERATOR, line=line))
         return EXIT_OK
+    if shared.kv_group and not add:
+        click.echo(
+            f"Consul's keys are the items of the group {shared.kv_group}. Pass `--kv-group"
+            f" {shared.kv_group}` to `migrate from-consul`.\n"
+        )
     if kubernetes:
         namespace, release = _release(kubernetes)
         folder = shlex.quote(str(out / _KUBERNETES))
@@ -344,6 +353,15 @@ def _read(folder: Path, hint: str, *needed: str) -> Folder:
         return {name: (folder / name).read_bytes() for name in names}
     except OSError as error:
         raise ConfigError(f"cannot read {error.filename}: {error.strerror}; {hint}") from None
+
+
+def _kv_group_in(file: Path) -> str:
+    """Return a node's `consul.kv_group`; empty if it has none, or only its secrets were copied."""
+    try:
+        settings = tomllib.loads(file.read_text()) if file.exists() else {}
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"cannot read {file}: {error}") from None
+    return str(settings.get("consul", {}).get("kv_group", ""))
 
 
 def _read_operator(

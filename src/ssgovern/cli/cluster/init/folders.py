@@ -62,6 +62,8 @@ class Shared(NamedTuple):
     """Further names in every certificate."""
     first_token_id: str
     sentinel_networks: str = ""
+    kv_group: str = ""
+    """The group of Consul's keys. Empty for a cluster that keeps them in the default group."""
 
 
 class PlannedNode(NamedTuple):
@@ -190,6 +192,8 @@ def shared_settings(folder: str, shared: Shared, operator: Folder) -> dict[str, 
     }
     if "dns" in shared.ports:
         settings["dns.anonymous_roles"] = "reader"
+    if "consul" in shared.ports and shared.kv_group:
+        settings["consul.kv_group"] = shared.kv_group
     if "seata" in shared.ports:
         settings["seata.allowed_networks"] = shared.seata_networks
         settings["seata.anonymous_roles"] = "transactions-client"
