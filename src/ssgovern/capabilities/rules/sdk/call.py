@@ -118,6 +118,11 @@ class CalledService(Protocol):
     ) -> Selection:
         """Return the instances from which calls with this lane and destination may choose."""
 
+    def maybe_warn_of_lanes(
+        self, lane: str, destination: Destination, chosen: Sequence[Upstream], now_s: float
+    ) -> None:
+        """Warn if members of another lane were chosen."""
+
     def rest(self, upstream: Upstream, until_s: float) -> None:
         """Prefer other instances until this time."""
 
