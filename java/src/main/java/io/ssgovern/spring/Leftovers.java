@@ -1,9 +1,14 @@
 package io.ssgovern.spring;
 
 import java.util.ArrayList;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Locale;
+import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySource;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
@@ -16,6 +21,9 @@ import org.springframework.core.env.Environment;
 final class Leftovers {
   private static final String NACOS = "spring.cloud.nacos.discovery.";
   private static final String BALANCER = "spring.cloud.loadbalancer.";
+  private static final String PREFER_IP = "eureka.instance.prefer-ip-address";
+  private static final String NACOS_DEFAULTS =
+      "namespace=public|group=DEFAULT_GROUP|zone=DEFAULT|port=-1";
   private static final String[][] SUCCESSORS = {
     {NACOS + "server-addr", "server", " to the nodes' HTTP ports"},
     {NACOS + "namespace", "namespace", ", unless it is public"},
@@ -67,7 +75,12 @@ final class Leftovers {
       ignored.addAll(namesUnder(environment, prefix));
     }
     for (String[] pair : SUCCESSORS) {
-      if (isSet(environment, pair[0]) && !isSet(environment, "ssgovern." + pair[1])) {
+      if (AutoSetup.isOn(environment)
+          && !"enabled".equals(pair[1])
+          && (isAdoptable(pair) || isSet(environment, "ssgovern.server"))) {
+        ignored.removeAll(namesUnder(environment, pair[0]));
+        ignored.remove(PREFER_IP);
+      } else if (isSet(environment, pair[0]) && !isSet(environment, "ssgovern." + pair[1])) {
         String how = pair.length > 2 ? pair[2] : "";
         found.add("ss-govern does not read " + pair[0] + ": set ssgovern." + pair[1] + how);
         ignored.removeAll(namesUnder(environment, pair[0]));
@@ -80,6 +93,46 @@ final class Leftovers {
       found.add("the gateway's locator spells paths as services are registered, not in capitals");
     }
     return found;
+  }
+
+  /** Returns the starter's settings that are unset, and for which an old setting has a value. */
+  static Map<String, String> adopted(Environment environment) {
+    Map<String, String> adopted = new LinkedHashMap<>();
+    Binder binder = Binder.get(environment);
+    boolean prefersIp = binder.bind(PREFER_IP, Boolean.class).orElse(false);
+    String unused = prefersIp ? "eureka.instance.hostname" : "eureka.instance.ip-address";
+    boolean hasHostname = isSet(environment, "eureka.instance.hostname");
+    for (String[] pair : SUCCESSORS) {
+      String name = "ssgovern." + pair[1];
+      if ("metadata".equals(pair[1])) {
+        binder
+            .bind(pair[0], Bindable.mapOf(String.class, String.class))
+            .ifBound(
+                map ->
+                    map.forEach(
+                        (key, value) -> adopted.putIfAbsent(name + "[" + key + "]", value)));
+      } else if (isAdoptable(pair)
+          && !isSet(environment, name)
+          && !(hasHostname && pair[0].equals(unused))) {
+        String value = AutoSetup.text(environment, pair[0]);
+        if (!value.isEmpty() && !(pair[1] + "=" + value).matches(NACOS_DEFAULTS)) {
+          adopted.putIfAbsent(name, converted(pair[0], value));
+        }
+      }
+    }
+    return adopted;
+  }
+
+  /** The old address is another port, and the old switch often turns off only the old starter. */
+  private static boolean isAdoptable(String[] pair) {
+    return !pair[1].matches("server|enabled");
+  }
+
+  private static String converted(String old, String value) {
+    if (old.endsWith(".weight")) {
+      return String.valueOf(100 * Double.parseDouble(value));
+    }
+    return old.endsWith(".appname") ? value.toLowerCase(Locale.ROOT) : value;
   }
 
   /** In any of Spring's spellings, as a value, a list or a map. */

@@ -58,7 +58,7 @@ final class Nodes {
     current = ThreadLocalRandom.current().nextInt(servers.size());
   }
 
-  private static URI parse(String server, boolean hasTls) {
+  static URI parse(String server, boolean hasTls) {
     String url = server.contains("://") ? server : (hasTls ? "https://" : "http://") + server;
     boolean lacksPort = !server.contains("://") && !server.matches(".*:\\d+/?");
     URI uri = URI.create(url.replaceAll("/+$", "") + (lacksPort ? ":7421" : ""));

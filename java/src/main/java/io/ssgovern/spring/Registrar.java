@@ -103,6 +103,7 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
 
   private void start(Environment environment) {
     Leftovers.warnings(context).forEach(LOG::warn);
+    Slips.ofGateway(environment).forEach(LOG::warn);
     Slips.warnings(environment).forEach(LOG::warn);
     if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
       return;

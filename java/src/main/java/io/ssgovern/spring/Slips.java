@@ -1,6 +1,7 @@
 package io.ssgovern.spring;
 
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
@@ -41,6 +42,15 @@ final class Slips {
         .forEach(each -> found.add("there is no setting " + each));
     found.addAll(otherNamespaces(environment));
     return found;
+  }
+
+  static List<String> ofGateway(Environment environment) {
+    if (!AutoSetup.isGateway() || Leftovers.isSet(environment, AutoSetup.TRUST_LANE)) {
+      return Collections.emptyList();
+    }
+    return Collections.singletonList(
+        "every user of this gateway can choose a lane with a header: set ssgovern.trust-lane to"
+            + " false, or to true if only your own programs reach it");
   }
 
   /** Sentinel and OpenTelemetry each have a namespace of their own, which is default if unset. */

@@ -144,7 +144,7 @@ public class SsGovernAutoConfiguration {
     return new Heartbeats(context, follower);
   }
 
-  private static String or(String own, Environment environment, String property) {
+  static String or(String own, Environment environment, String property) {
     return own == null ? environment.getProperty(property, "") : own;
   }
 }

@@ -73,6 +73,15 @@ public final class SsGovernProperties {
   /** Where instances and rules are kept for a start without nodes. Empty for nowhere. */
   private final String cacheDir;
 
+  /** Whether to adopt Nacos's and Eureka's settings, and to connect Sentinel to the nodes. */
+  private final boolean autoSetup;
+
+  /** The nodes' Nacos port, for Sentinel. Defaults to the configuration client's, or to 8848. */
+  private final Integer nacosPort;
+
+  /** The nodes' port for Sentinel's heartbeats. */
+  private final int sentinelPort;
+
   /** Called by Spring's Binder. */
   public SsGovernProperties(
       @DefaultValue("true") boolean enabled,
@@ -95,7 +104,10 @@ public final class SsGovernProperties {
       @DefaultValue("true") boolean trustLane,
       @DefaultValue("false") boolean timeoutsAndRetries,
       String tlsCa,
-      String cacheDir) {
+      String cacheDir,
+      @DefaultValue("false") boolean autoSetup,
+      Integer nacosPort,
+      @DefaultValue("8858") int sentinelPort) {
     this.enabled = enabled;
     this.server = server;
     this.token = token;
@@ -118,6 +130,9 @@ public final class SsGovernProperties {
     this.timeoutsAndRetries = timeoutsAndRetries;
     this.tlsCa = tlsCa;
     this.cacheDir = cacheDir;
+    this.autoSetup = autoSetup;
+    this.nacosPort = nacosPort;
+    this.sentinelPort = sentinelPort;
   }
 
   public boolean enabled() {
@@ -202,6 +217,14 @@ public final class SsGovernProperties {
 
   String cacheDir() {
     return cacheDir;
+  }
+
+  Integer nacosPort() {
+    return nacosPort;
+  }
+
+  int sentinelPort() {
+    return sentinelPort;
   }
 
   /** Leaves out the token. */

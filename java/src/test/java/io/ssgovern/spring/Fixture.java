@@ -70,6 +70,7 @@ abstract class Fixture {
     all.put("loadbalancer.client.name", "orders");
     all.putAll(Json.object(properties));
     context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", all));
+    new AutoSetup().initialize(context);
     context.register(SsGovernAutoConfiguration.class);
     context.refresh();
     context.getBean(Follower.class).own.ready.complete(null);

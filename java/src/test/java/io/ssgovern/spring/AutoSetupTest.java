@@ -1,0 +1,119 @@
+package io.ssgovern.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.StandardEnvironment;
+
+/** The settings that one property derives. The tests' class path is that of a gateway. */
+class AutoSetupTest extends Fixture {
+  private static final String NACOS = "spring.cloud.nacos.discovery.";
+  private static final String SOURCES = "spring.cloud.sentinel.datasource.";
+  private static final String FLOW = SOURCES + "ssgovern-flow.nacos.";
+  private static final String DASHBOARD = "spring.cloud.sentinel.transport.dashboard";
+
+  @Test
+  void oldSettingsAreAdoptedUnlessTheyHaveSuccessors() {
+    start(
+        AutoSetup.SETTING,
+        true,
+        NACOS + "group",
+        "shop",
+        NACOS + "namespace",
+        "public",
+        NACOS + "weight",
+        "0.5",
+        NACOS + "clusterName",
+        "old",
+        "ssgovern.zone",
+        "new",
+        NACOS + "metadata.teamName",
+        "a",
+        NACOS + "metadata.lane",
+        "old",
+        "ssgovern.metadata.lane",
+        "new",
+        NACOS + "enabled",
+        false);
+    SsGovernProperties settings = context.getBean(SsGovernProperties.class);
+    assertEquals("default/shop", settings.namespace() + "/" + settings.group());
+    assertEquals(50, settings.weight());
+    assertEquals("new", settings.zone());
+    assertEquals(Json.object("teamName", "a", "lane", "new"), settings.metadata());
+    assertFalse(settings.trustLane());
+    assertEquals("[]", Slips.warnings(context.getEnvironment()).toString());
+    assertFalse(Leftovers.warnings(context).toString().contains("group"));
+  }
+
+  @Test
+  void withoutThePropertyNothingChangesAndGatewaysWarn() {
+    start(NACOS + "group", "shop");
+    SsGovernProperties settings = context.getBean(SsGovernProperties.class);
+    assertEquals("default", settings.group());
+    assertTrue(settings.trustLane());
+    assertEquals(1, Slips.ofGateway(context.getEnvironment()).size());
+  }
+
+  @Test
+  void statedTrustStaysAndEndsTheWarning() {
+    start(AutoSetup.SETTING, true, AutoSetup.TRUST_LANE, true);
+    assertTrue(context.getBean(SsGovernProperties.class).trustLane());
+    assertEquals(0, Slips.ofGateway(context.getEnvironment()).size());
+  }
+
+  @ParameterizedTest
+  @CsvSource({"node:18848,node:18848", "old-nacos:18848,node:8848"})
+  void sentinelSendsTheTokenOnlyToNodes(String ofConfiguration, String expected) {
+    Map<String, Object> derived = setup("spring.cloud.nacos.server-addr", ofConfiguration).derived;
+    assertEquals(expected, derived.get(FLOW + "server-addr"));
+    assertEquals("secret", derived.get(FLOW + "password"));
+    assertEquals("web-flow-rules", derived.get(FLOW + "data-id"));
+    assertEquals("node:8858", derived.get(DASHBOARD));
+  }
+
+  @Test
+  void explicitSourcesAndDashboardsStay() {
+    Map<String, Object> derived = setup(SOURCES + "a.file.ruleType", "FLOW", DASHBOARD, "").derived;
+    assertNull(derived.get(FLOW + "data-id"));
+    assertNull(derived.get(DASHBOARD));
+    assertTrue(derived.containsValue("web-gw-flow"));
+  }
+
+  @Test
+  void withTlsTheTokenIsNeverSentInClear() {
+    SentinelSetup plain = setup("ssgovern.tls-ca", "ca.pem");
+    assertFalse(plain.derived.containsValue("secret"));
+    assertEquals(1, plain.warnings.size());
+    Map<String, Object> derived =
+        setup("ssgovern.tls-ca", "ca.pem", "nacos.remote.client.rpc.tls.enable", true).derived;
+    assertNull(derived.get(FLOW + "password"));
+    assertEquals("secret", derived.get(FLOW + "access-key"));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"403,true", "404,false"})
+  void missingRightIsReported(int status, boolean isReported) {
+    failures.put("GET web-", status);
+    start();
+    SentinelSetup setup = setup();
+    setup.checkRights(context.getBean(Nodes.class));
+    assertEquals(isReported, setup.warnings.toString().contains("SENTINEL_GROUP/web-*"));
+  }
+
+  private static SentinelSetup setup(Object... properties) {
+    Map<String, Object> all =
+        Json.object(
+            "ssgovern.server", "node", "ssgovern.token", "secret", "ssgovern.service", "web");
+    all.putAll(Json.object(properties));
+    StandardEnvironment environment = new StandardEnvironment();
+    environment.getPropertySources().addFirst(new MapPropertySource("test", all));
+    return new SentinelSetup(environment, name -> true);
+  }
+}
