@@ -104,3 +104,32 @@ def test_flat_keys_are_bounded() -> None:
     content = f"? {'k' * 100_000}\n: [{'1,' * 1000}]".encode()
     with pytest.raises(InvalidArgumentError, match="nest them less deeply"):
         spring_documents("a.yml", content)
+
+
+def test_changed_winners_and_items_without_files_are_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A shared file in a search path beats an application's own one only in Config Server."""
+    files: dict[str, str | bytes] = {
+        "orders.yml": "{poolSize: hidden, same: 1, own: 1, hosts: [a, b]}",
+        "orders-prod.yml": "{level: 1, general: 1}",
+        "shared/application.yml": "{pool-size: 2, same: 1, general: 2, hosts: [a]}",
+        "shared/application-prod.yml": "level: 2",
+        "pay/pay.yml": "pool-size: 3",
+    }
+    checkout(tmp_path, files)
+
+    async def body(command: Command, items: Configuration) -> None:
+        await items.publish("removed.yml", "a: 1")
+        await items.publish("notes.txt", "a")
+        assert not await command("import", tmp_path, "--search-paths", "shared,{application}")
+        assert await items.get("removed.yml")
+
+    with_commands(body)
+    assert [line.partition(":")[0] for line in capsys.readouterr().err.splitlines()] == [
+        "hosts now comes from orders.yml, not shared/application.yml",
+        "level now comes from orders-prod.yml, not shared/application-prod.yml",
+        "poolSize now comes from orders.yml, not shared/application.yml",
+        "removed.yml",
+        "5 added.",
+    ]

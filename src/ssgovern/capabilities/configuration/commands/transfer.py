@@ -418,6 +418,9 @@ async def import_items(
                     f" {target.group}: clients that ask for another group will not find the items",
                     err=True,
                 )
+            if isinstance(archive, Repository) and not plan.faults:
+                stored = await configuration.items(group=target.group_name)
+                listing.remarks.extend(archive.differences(each.name for each in stored))
             if for_nacos and target.namespace == PUBLIC:
                 listing.remarks.append(TransferNote(PUBLIC, "nacos_namespace"))
             for each in listing.remarks:

@@ -34,6 +34,8 @@ _REASONS_IN_CHINESE = {
     "not_properties": "Spring Cloud Config 端口只提供 .yml、.yaml 和 .properties 文件",
     "other_application": "Config Server 不会为所在目录对应的应用加载此文件",
     "branches": "只导入已检出的文件；main 和 master 以外的 label 请检出后用 -g LABEL 导入",
+    "winner": "Config Server 优先使用靠后的搜索路径，而配置项没有目录；请删除不应生效的键",
+    "file_gone": "文件不存在或为空，但客户端仍会得到此配置项；可用 ss-govern config delete 删除",
     "renamed": "已改名，因为只有所在目录对应的应用读取它",
     "cipher_value": "不解密 {cipher} 值；请改为明文并用 --secret 导入，或给应用配置 encrypt.key",
     "config_import": "spring.config.import 会导致客户端出错；请改用 spring.cloud.config.name",

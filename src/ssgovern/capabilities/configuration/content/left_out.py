@@ -40,6 +40,14 @@ REASONS = {
         "only the files that are checked out are imported, without their history. If clients name"
         " a label other than main or master, check it out and import it with -g LABEL"
     ),
+    "winner": (
+        "Config Server prefers the later search path, but items have no folders. Remove the key"
+        " from the file that should lose"
+    ),
+    "file_gone": (
+        "its file is missing or empty, but clients still get this item; ss-govern config delete"
+        " removes it"
+    ),
     "renamed": "renamed, because only the application of its folder reads it",
     "cipher_value": (
         "ss-govern does not decrypt {cipher} values. Write the plain value and import the file with"

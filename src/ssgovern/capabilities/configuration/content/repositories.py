@@ -7,7 +7,7 @@ becomes the item of its name. Invariant: every file becomes an item or is noted 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
 
@@ -20,7 +20,12 @@ from ssgovern.capabilities.configuration.content.layouts import (
 )
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
-from ssgovern.capabilities.configuration.content.spring_files import EXTENSIONS, spring_documents
+from ssgovern.capabilities.configuration.content.spring_files import (
+    EXTENSIONS,
+    SpringDocument,
+    spring_documents,
+)
+from ssgovern.capabilities.configuration.content.winners import RankedFile, changed_winners
 from ssgovern.capabilities.configuration.content.zips import Unpacked, naming
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
@@ -40,6 +45,7 @@ class Repository:
         patterns = (Path(each.strip().strip("/")) for each in search_paths.split(","))
         self._patterns = [each.parts for each in patterns if each.parts]
         self._paths: dict[str, str] = {}
+        self._files: dict[str, RankedFile] = {}
         self._searched: set[tuple[str, ...]] = set()
         if any("{" in part and part != _APPLICATION for each in self._patterns for part in each):
             raise InvalidArgumentError(
@@ -115,9 +121,34 @@ class Repository:
             if is_blank(content):
                 self.listing.leave_out(item.path, "empty")
                 return None
+            documents = _documents(item.name, content)
+            self._files[item.name] = self._ranked(item.path, documents)
+            notes = dict.fromkeys(_remarks(item, raw, content, documents))
             remarks = self.listing.remarks
-            remarks += [e for e in dict.fromkeys(_remarks(item, raw, content)) if e not in remarks]
+            remarks += [e for e in notes if e not in remarks]
         return Unpacked("", item.name, item.type, None, None, content, form)
+
+    def differences(self, stored: Iterable[str]) -> list[TransferNote]:
+        """Name the keys whose winner changes, and the stored items without a file.
+
+        Call this after all items have been unpacked.
+        """
+        served = (each for each in stored if each.endswith(EXTENSIONS) and "/" not in each)
+        return [
+            *(TransferNote(each, "winner") for each in changed_winners(self._files)),
+            *(TransferNote(each, "file_gone") for each in served if each not in self._files),
+        ]
+
+    def _ranked(self, path: str, documents: list[SpringDocument]) -> RankedFile:
+        folder, name = Path(path).parent.parts, Path(path).name
+        numbers = (
+            number
+            for number, each in enumerate(self._patterns, 1)
+            if len(each) == len(folder) and _leads_to(folder, each)
+        )
+        return RankedFile(
+            path, (min(numbers, default=0), folder, not _SHARED.match(name)), documents
+        )
 
 
 def _leads_to(parts: tuple[str, ...], pattern: tuple[str, ...]) -> bool:
@@ -126,15 +157,20 @@ def _leads_to(parts: tuple[str, ...], pattern: tuple[str, ...]) -> bool:
     return len(parts) <= len(pattern) and all(map(fnmatchcase, parts, globs))
 
 
-def _remarks(item: Packed, raw: bytes, content: bytes) -> Iterator[TransferNote]:
-    """Name the parts of a file that the port does not treat as Config Server does."""
+def _documents(name: str, content: bytes) -> list[SpringDocument]:
     try:
-        documents = spring_documents(item.name, content)
+        return spring_documents(name, content)
     except InvalidArgumentError as error:
         if is_syntax_error(error):
             # The import's own check reports it, and knows whether the text may be shown.
-            return
+            return []
         raise
+
+
+def _remarks(
+    item: Packed, raw: bytes, content: bytes, documents: list[SpringDocument]
+) -> Iterator[TransferNote]:
+    """Name the parts of a file that the port does not treat as Config Server does."""
     if item.type == "properties" and raw.decode("latin-1").split() != content.decode().split():
         yield TransferNote(item.path, "not_latin")
     for document in documents:
