@@ -196,6 +196,8 @@ class ConfigService:
             version.compiled = source.compiled
             return None
         format_ = claim.format()
+        if format_.labels and not version.restores:
+            version.labels.update(format_.labels(name))
         if item is not None and version.restores and format_.check_restore and not request.force:
             format_.check_restore(source.compiled, _replaced_by_restore(item))
         siblings: tuple[bytes, ...] = ()

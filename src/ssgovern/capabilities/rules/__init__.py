@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.console
     import ssgovern.capabilities.rules.doctor
     import ssgovern.capabilities.rules.http.operations
+    import ssgovern.capabilities.rules.java.dormancy
     import ssgovern.capabilities.rules.java.serving
     import ssgovern.capabilities.rules.language.items
     import ssgovern.capabilities.rules.quota.metrics
@@ -48,7 +49,9 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
             "switch": (lambda: here.commands.edits.switch, "Turn a service's switch on or off."),
         },
         item_mark="/ssg-rules.",
-        item_format=lambda: here.checking.documents.FORMAT,
+        item_format=lambda: here.checking.documents.FORMAT._replace(
+            labels=here.java.dormancy.labels_for
+        ),
         item_review=lambda: here.review.review,
         implied_rights=lambda: here.language.items.implied_rights,
     )

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
+from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
@@ -48,8 +49,15 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
 
 async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Finding]:
     """Return advice on each rule of a service that some process does not enforce."""
-    statuses = await RuleSurvey(store, now_ms / 1000.0).of_stored(await store.stored(service))
-    findings = []
+    stored = await store.stored(service)
+    statuses = await RuleSurvey(store, now_ms / 1000.0).of_stored(stored)
+    # A document that every process enforces is not meant for Sentinel or Dubbo.
+    doubtful = {each.rule.partition("#")[0] for each in statuses if each.status != "enforced"}
+    findings = [
+        _dormant(store, each.name)
+        for each in stored
+        if each.name.title in doubtful and is_dormant(store.group, each.name, each.version.labels)
+    ]
     for each in (each for each in statuses if each.is_faulty):
         where = f"{each.rule.partition('#')[0]} in {store.registry.namespace}/{store.group}"
         words = "not enforced everywhere" if each.status == "unknown" else each.words
@@ -58,6 +66,17 @@ async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Findin
         problem = f"a rule of {where} is {words}"
         findings.append(Finding("rule-not-enforced", "advice", problem, remedy, detail))
     return findings
+
+
+def _dormant(store: RuleStore, name: DocumentName) -> Finding:
+    namespace, group = store.registry.namespace, store.group
+    problem = f"{name.title} in {namespace}/{group} is dormant for Sentinel and Dubbo"
+    detail = "It was published when they received only the rules of the default group."
+    remedy = (
+        f"check it with `ss-govern rules show {name.title} -n {namespace} -g {group}`. It applies"
+        " to them once you publish it again with `rules apply`."
+    )
+    return Finding("rule-dormant", "advice", problem, remedy, detail)
 
 
 def no_gateway(namespace: str, group: str, name: DocumentName) -> Finding:

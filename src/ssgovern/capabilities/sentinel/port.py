@@ -7,8 +7,8 @@ listed network, and only if its application is registered at the address that it
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
 from ipaddress import ip_network
 
 from ssgovern.api.foreign.context import ProtocolContext
@@ -83,18 +83,38 @@ class HeartbeatDoor:
         ahead_ms = its_ms - self._backend.runtime.wall_ms()
         if abs(ahead_ms) > limits.SKEW_MS_MAX:
             raise InvalidArgumentError(f"the clock of {application} is over 5 minutes off: set it")
-        for namespace in self._namespaces:
-            registry = await self._backend.cluster_client.registry(namespace)
-            for name in dict.fromkeys((application, application.lower())):
-                instances = await registry.get(name, stale_ok=True, timeout=limits.READ_S)
+        async with aclosing(self._candidates(application)) as candidates:
+            async for key, instances in candidates:
                 if here := await _at(source, fields.get("hostname", ""), instances):
-                    key = ServiceKey(namespace, DEFAULT_GROUP, name)
                     registered_ms = max(each.registered_at_ms for each in here)
                     return Heartbeat(key, Address(source, port), ahead_ms, registered_ms)
         raise PermissionDeniedError(
-            f"{application} has no instance at {source} in the default group: compare the addresses"
+            f"{application} has no instance at {source}: compare the addresses"
             f" in `ss-govern get {application}`, and check sentinel.namespace"
         )
+
+    async def _candidates(
+        self, application: str
+    ) -> AsyncGenerator[tuple[ServiceKey, Sequence[Instance]], None]:
+        """Yield the services that an application may be, those of the default groups first.
+
+        Figures have no group, so a namesake may not add to those of the default group's service.
+        """
+        absent = []
+        for namespace in self._namespaces:
+            registry = await self._backend.cluster_client.registry(namespace)
+            for name in dict.fromkeys((application, application.lower())):
+                if instances := await registry.get(name, stale_ok=True, timeout=limits.READ_S):
+                    yield ServiceKey(namespace, DEFAULT_GROUP, name), instances
+                else:
+                    absent.append((registry, name))
+        for registry, name in absent:
+            for each in await registry.services(name, timeout=limits.READ_S):
+                if each.service == name:
+                    instances = await registry.get(
+                        name, group=each.group, stale_ok=True, timeout=limits.READ_S
+                    )
+                    yield each.key, instances
 
 
 def _number(fields: dict[str, str], name: str) -> int:

@@ -20,7 +20,7 @@ from ssgovern.capabilities.sentinel.figures import IntervalFigures
 from ssgovern.capabilities.telemetry.exchange import NODE_REPORT_PATH
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import Address
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.codec import decode
@@ -179,7 +179,7 @@ class FigureReader:
         read_ms, names = self._services.get(namespace, (0, set()))
         if abs(self._wall_ms() - read_ms) >= _SERVICES_FRESH_MS:
             registry = await self._context.backend.cluster_client.registry(namespace)
-            names = {each.service for each in await registry.services(group=DEFAULT_GROUP)}
+            names = {each.service for each in await registry.services()}
             self._services[namespace] = self._wall_ms(), names
         return names
 

@@ -132,8 +132,8 @@ def test_a_limit_for_a_name_that_another_group_lacks_is_not_idle() -> None:
     """Regression: a Sentinel gateway's limit in the application's group did nothing, in silence."""
     rule = "{rate: 2/s, at: caller}"
     assert status("limit", rule, instances=[]).is_idle
-    assert status("limit", rule, has_java_items=False).is_idle
-    elsewhere = status("limit", rule, instances=[], has_java_items=False)
+    assert status("limit", rule, group="shop").is_idle
+    elsewhere = status("limit", rule, instances=[], group="shop")
     assert not elsewhere.is_idle
     assert "publish it in the group `default`" in str(elsewhere.shortfalls[0])
 

@@ -43,6 +43,8 @@ def _beating(tmp_path: Path, body: Callable[..., Awaitable[None]], **settings: s
 
             for name, host in (("shop", "127.0.0.1"), ("far", "127.0.0.2"), ("named", "localhost")):
                 await served.registry.register(name, host=host, port=80)
+            for name in ("grouped", "far"):
+                await served.registry.register(name, group="team", host="127.0.0.1", port=80)
             await body(beat)
 
     named = {f"sentinel.{key}": value for key, value in settings.items()}
@@ -55,7 +57,7 @@ def test_only_an_application_that_is_registered_at_the_source_is_admitted(
     """The field `ip` proves nothing, bad fields are rejected, and the log has each reason once."""
 
     async def body(beat: Any) -> None:
-        assert [await beat(app) for app in ("shop", "SHOP", "named")] == [200] * 3
+        assert [await beat(app) for app in ("shop", "SHOP", "named", "grouped")] == [200] * 4
         assert [await beat(app) for app in ("far", "far", "nobody")] == [403] * 3
         for fields in ({"port": -1}, {"port": 70_000}, {"version": "１"}, {"version": 1}):
             assert await beat("shop", **fields) == 400

@@ -46,6 +46,8 @@ class ItemFormat(NamedTuple):
     It takes the compiled forms of that version and of those that it replaces. It runs on the
     event loop.
     """
+    labels: Callable[[ServiceKey], Mapping[str, str]] | None = None
+    """Returns the labels that the node adds to a new version. A restored one keeps its own."""
 
 
 class Compilation(NamedTuple):

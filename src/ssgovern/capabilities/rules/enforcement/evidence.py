@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from ssgovern.capabilities.rules.enforcement.status import ProcessVerdict
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.client.operating.subscribers import Subscriber
-from ssgovern.model import Instance
+from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.model.instance import is_of_dubbo
 
 
@@ -41,8 +42,9 @@ class ServiceEvidence:
     """The release of each consumer before Dubbo 3.3 that calls the service, by its name."""
     has_split: bool = False
     """Whether the service's routes and switches reach Dubbo in one item with a `split`."""
-    has_java_items: bool = True
-    """False outside the default group, whose rules Sentinel and Dubbo do not receive."""
+    group: str = DEFAULT_GROUP
+    withheld: Mapping[str, ProcessVerdict] = field(default_factory=dict)
+    """For the title of each document that Sentinel and Dubbo do not receive, the reason."""
 
     @property
     def is_dubbo(self) -> bool:

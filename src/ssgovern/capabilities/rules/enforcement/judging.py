@@ -38,7 +38,7 @@ from ssgovern.capabilities.rules.language.model import (
     SwitchRule,
 )
 from ssgovern.client.operating.subscribers import Subscriber
-from ssgovern.model import Instance
+from ssgovern.model import DEFAULT_GROUP, Instance
 
 _NOTICEABLY_LATE_S = 3.0
 """A time-out below this is only partly enforced if it may end a call 1 s late."""
@@ -65,7 +65,7 @@ def verdicts_on(
             found = [each for each in found if each not in overruled] + unable
         is_absent = not (evidence.instances or document.service == EVERY_SERVICE)
         is_for_sentinel = isinstance(rule, LimitRule | BreakerRule | SwitchRule)
-        if not found and is_absent and is_for_sentinel and not evidence.has_java_items:
+        if not found and is_absent and is_for_sentinel and evidence.group != DEFAULT_GROUP:
             # The name may be that of a route in a Spring Cloud Gateway, which never registers.
             return [ProcessVerdict("", "absent-from-group")]
         return found or [ProcessVerdict("", "no-gateway" if only_gateways else "no-callers")]
@@ -364,6 +364,8 @@ def _of_ungoverned_callers(
 
 
 def _of_dubbo(process: str, port: str, rule: Rule, evidence: ServiceEvidence) -> ProcessVerdict:
+    if withheld := evidence.withheld.get(rule.document):
+        return withheld._replace(process=process)
     if replacing := _replacing(rule, evidence):
         return ProcessVerdict(process, "dubbo-replaced", replacing)
     if gaps := [each for each in DUBBO.gaps_in(rule) if each.name != "enter"]:

@@ -33,12 +33,14 @@ class SentinelOffer(NamedTuple):
     """The rule's path, unless the application is known to have such a route."""
     ignored: str = ""
     """The fields that the translation leaves out."""
+    withheld: ProcessVerdict | None = None
+    """The verdict if the rule's group keeps it from Sentinel."""
 
 
 def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
     """Return where Sentinel finds a limit, breaker or switch."""
-    if not evidence.has_java_items:
-        return SentinelOffer({}, "it gets only the rules of the default group, so publish it there")
+    if withheld := evidence.withheld.get(rule.document):
+        return SentinelOffer({}, "", withheld=withheld)
     rules, obstacles, unseen = evidence.rules, [], ""
     suffixes: dict[str, str] = {}
     for each, found, obstacle in sentinel.expressions(rules):
@@ -167,6 +169,8 @@ def _of_reader(reader: Subscriber, item: str, needs: str, *, is_stored: bool) ->
 
 def _absent(application: str, offer: SentinelOffer, evidence: ServiceEvidence) -> ProcessVerdict:
     """Return the verdict on a process that reads none of the items that hold the rule."""
+    if offer.withheld:
+        return offer.withheld
     items = [application + each for each in offer.suffixes]
     if any(evidence.readers.get(each) is None for each in items):
         return ProcessVerdict("", "not-checked", f"no right to list the readers of {items[0]}")

@@ -24,6 +24,7 @@ from ssgovern.capabilities.rules.enforcement.of_sentinel import has_sentinel
 from ssgovern.capabilities.rules.enforcement.status import ProcessVerdict, RuleStatus
 from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
+from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
@@ -208,10 +209,10 @@ class RuleSurvey:
             ports=callers.unconfirmed_ports,
             reports=reports,
             versions=versions,
-            has_java_items=key.group == DEFAULT_GROUP,
+            group=key.group,
         )
         # Dubbo 2.7 registers no application, so a service without instances may be one too.
-        if evidence.has_java_items and (evidence.is_dubbo or not instances):
+        if evidence.is_dubbo or not instances:
             evidence = await self._with_dubbo(evidence, documents)
         is_steered = any(each.kind in ("breaker", "route", "lane") for each in documents)
         if is_steered and key.group == self._store.group and proxies_calling(evidence):
@@ -221,10 +222,31 @@ class RuleSurvey:
         items = sentinel_items([rule for each in documents for rule in each.rules], evidence)
         readers = {each: await self._readers(each) for each in sorted(items)}
         evidence = replace(evidence, readers=readers)
+        if key.group != DEFAULT_GROUP and (evidence.is_dubbo or any(readers.values())):
+            evidence = replace(evidence, withheld=await self._withheld(evidence, names))
         has_paths = any(each.at == "callee" and each.match.path for each in evidence.rules.limits)
         if has_paths and has_sentinel(key.service, evidence):
             evidence = replace(evidence, resources=await self._resources(key.service))
         return evidence
+
+    async def _withheld(
+        self, evidence: ServiceEvidence, names: Sequence[DocumentName]
+    ) -> dict[str, ProcessVerdict]:
+        """Return why Sentinel and Dubbo do not receive documents of a service's own group."""
+        service, group = evidence.service, evidence.group
+        if not (titles := [each.title for each in names if each.service == service]):
+            return {}
+        if not evidence.instances:
+            return dict.fromkeys(titles, ProcessVerdict("", "absent-from-group"))
+        keys = (each.key for each in await self._registry.services(service))
+        if others := [e for e in keys if e.service == service and e.group != group]:
+            where = ", ".join(e.group for e in others if self._may_read(e)) or "another group"
+            return dict.fromkeys(titles, ProcessVerdict("", "several-groups", where))
+        return {
+            name.title: ProcessVerdict("", "dormant")
+            for name, version, _ in (await self._store.listed(service) if evidence.versions else ())
+            if is_dormant(group, name, version.labels)
+        }
 
     async def _resources(self, service: str) -> set[str]:
         """Return the resources that a service's Sentinel has reported, or none if unknown."""
@@ -272,7 +294,7 @@ class RuleSurvey:
     ) -> bool:
         """Whether the judged routes and switches reach Dubbo in one item with a split."""
         rules = evidence.rules
-        if (rules.routes or rules.switches) and self._store.group == DEFAULT_GROUP:
+        if (rules.routes or rules.switches) and self._store.group == evidence.group:
             with suppress(PermissionDeniedError):
                 rules = await self._store.in_force(evidence.service, self._now_s, documents)
         return dubbo.has_split(rules)
@@ -287,12 +309,12 @@ class RuleSurvey:
         found: dict[str, dict[str, str]] = {}
         with suppress(PermissionDeniedError):
             for key in (each.key for each in await self._registry.services("consumers:")):
-                if key.group != DEFAULT_GROUP or not self._may_read(key):
+                if key.group != self._store.group or not self._may_read(key):
                     continue
                 with suppress(PermissionDeniedError):
                     old = {
                         f"{each.metadata.get('application', 'a consumer')} at {each.host}": release
-                        for each in await self._registry.get(key.service)
+                        for each in await self._registry.get(key.service, group=key.group)
                         if (release := each.metadata.get("release", "")).startswith(
                             dubbo.WITHOUT_SPLITS
                         )
@@ -307,10 +329,10 @@ class RuleSurvey:
         """Return the applications that have an instance in a service of providers."""
         if service not in self._providers:
             listed: Sequence[Instance] = ()
-            if self._may_read(ServiceKey(self._registry.namespace, DEFAULT_GROUP, service)):
+            if self._may_read(ServiceKey(self._registry.namespace, self._store.group, service)):
                 # A published item may have a name that no service can have.
                 with suppress(InvalidArgumentError, LimitExceededError, PermissionDeniedError):
-                    listed = await self._registry.get(service)
+                    listed = await self._registry.get(service, group=self._store.group)
             self._providers[service] = {e.metadata.get("application", "") for e in listed} - {""}
         return self._providers[service]
 

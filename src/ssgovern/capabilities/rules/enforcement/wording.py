@@ -39,12 +39,37 @@ CAUSES = {
     "absent-from-group": ShortfallCause(
         "unknown",
         (
-            "the service has no instances or callers in this group",
-            "If the rule is meant for Sentinel, publish it in the group `default`",
+            "the service has no instances in this group",
+            (
+                "Sentinel gets the rule when the service registers here. If it never registers,"
+                " publish it in the group `default`"
+            ),
         ),
         (
-            "该服务在这个分组中没有实例，也没有调用方",
-            "如果规则是给 Sentinel 的，请发布到 `default` 分组",
+            "该服务在这个分组中没有实例",
+            "服务注册到这里后，Sentinel 就会收到规则。如果它从不注册，请发布到 `default` 分组",
+        ),
+    ),
+    "dormant": ShortfallCause(
+        "not-enforced",
+        (
+            "the rule was published when Sentinel and Dubbo got only the default group's rules",
+            "Check that it is still right, and publish it again",
+        ),
+        (
+            "发布这条规则时，Sentinel 和 Dubbo 只接收默认分组的规则",
+            "请确认它仍然正确，然后重新发布",
+        ),
+    ),
+    "several-groups": ShortfallCause(
+        "not-enforced",
+        (
+            "Sentinel and Dubbo ask for rules by name, and this name also registers in {detail}",
+            "Rename one service, or move it to another namespace",
+        ),
+        (
+            "Sentinel 和 Dubbo 按名称获取规则，而这个名称也注册在 {detail} 中",
+            "请给其中一个服务改名，或把它移到另一个命名空间",
         ),
     ),
     "unguarded-instance": ShortfallCause(

@@ -50,11 +50,12 @@ class JavaName(NamedTuple):
 
 
 class RuleBook:
-    """The rules in force in the default group of one namespace."""
+    """The rules in force of some services of one namespace."""
 
     def __init__(self, documents: Iterable[RuleDocument], now_s: float) -> None:
         by_service: defaultdict[str, list[RuleDocument]] = defaultdict(list)
-        for document in documents:
+        self.documents = list(documents)
+        for document in self.documents:
             by_service[document.service].append(document)
         self.is_empty = not by_service
         wide = by_service.pop(EVERY_SERVICE, [])

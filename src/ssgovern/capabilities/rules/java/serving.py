@@ -20,6 +20,7 @@ from ssgovern.api.foreign.derived import DerivedContent
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
+from ssgovern.capabilities.rules.java.namespace_rules import NamespaceRules
 from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
 from ssgovern.client.following.watch import Target
 from ssgovern.errors import SsGovernError, UnavailableError
@@ -31,6 +32,7 @@ S = TypeVar("S", bound=RuleSource[Any])
 
 _ITEMS_PER_TURN = 100
 _RETRY_S = 1.0
+_GROUPS_CHECK_S = 1.0
 _CLOCK_CHECK_S = 60.0
 """The longest that a timer waits for a rule's end time before the clock is checked again.
 
@@ -112,9 +114,13 @@ class JavaItems:
         self._wall_ms = context.backend.runtime.wall_ms
         self._sources: dict[Target, StoredItems] = {}
         self._providers: dict[Target, DubboProviders] = {}
+        self._backend = context.backend
+        self._namespaces: dict[str, NamespaceRules] = {}
+        self._has_namespaces = asyncio.Event()
         self._stale: dict[JavaItem, None] = {}
         self._woken = asyncio.Event()
         context.start(self._update_stale(), "rules for java")
+        context.start(self._refresh_groups(), "groups for java")
 
     def open(self, key: ServiceKey, on_change: Callable[[], None]) -> JavaItem | None:
         """Return the item for a key; None if neither Sentinel nor Dubbo reads rules from it."""
@@ -140,6 +146,10 @@ class JavaItems:
     def release(self, item: JavaItem) -> None:
         """End the subscriptions that only this item uses."""
         self._stale.pop(item, None)
+        if namespace := self._namespaces.get(item.namespace):
+            namespace.listeners.pop(item.invalidate, None)
+            if not namespace.listeners:
+                del self._namespaces[item.namespace]
         while item.targets:
             target, sources = item.targets.popitem()
             listeners = sources[target].listeners
@@ -164,12 +174,15 @@ class JavaItems:
         if book.is_empty:
             return {}
         mappings = await self._items(listing, Pattern(listing.namespace, dubbo.MAPPING_GROUP, ""))
-        every = Pattern(listing.namespace, DEFAULT_GROUP, dubbo.PROVIDERS)
-        new = DubboProviders(self._service_cache, every)
-        providers = await _follow(listing, self._providers, every, new)
+        providers: dict[str, set[str]] = {}
+        sources = await self._all_providers(listing)
+        for source in sources.values():
+            for service, applications in source.by_service().items():
+                providers.setdefault(service, set()).update(applications)
+        providers |= {k: {*v} for k, v in sources[DEFAULT_GROUP].by_service().items() if v}
         mapped = {name: version.content or b"" for name, version in mappings.present(bool)}
         wanted: dict[JavaName, str] = {}
-        for service, named in providers.by_service().items():
+        for service, named in providers.items():
             wanted.update((JavaName(each, dubbo.TAGS), each) for each in sorted(named) if each)
             subject = dubbo.subject_of(service)
             names = (
@@ -186,12 +199,37 @@ class JavaItems:
                 await asyncio.sleep(0)
         return digests
 
+    async def _namespace(self, item: JavaItem) -> NamespaceRules:
+        registry = await self._backend.cluster_client.registry(item.namespace)
+        _check_open(item)
+        namespace = self._namespaces.setdefault(item.namespace, NamespaceRules(registry))
+        namespace.listeners[item.invalidate] = None
+        self._has_namespaces.set()
+        await namespace.load()
+        return namespace
+
     async def _book(self, item: JavaItem) -> RuleBook:
-        rules = await self._items(item, Pattern(item.namespace, DEFAULT_GROUP, "@"))
-        book = await rules.book(self._as_node, self._wall_ms() / 1000.0)
-        if book.ends_s is not None:
-            self._woken.set()
-        return book
+        namespace, books = await self._namespace(item), {}
+        for group in (DEFAULT_GROUP, *namespace.rule_groups):
+            rules = await self._items(item, Pattern(item.namespace, group, "@"))
+            books[group] = await rules.book(self._as_node, self._wall_ms() / 1000.0)
+            if books[group].ends_s is not None:
+                self._woken.set()
+        if len(books) == 1:
+            return books[DEFAULT_GROUP]
+        providers = await self._all_providers(item)
+        providing = {(name, group) for group, e in providers.items() for name in e.applications()}
+        return namespace.combine(books, providing, self._wall_ms() / 1000.0)
+
+    async def _all_providers(self, item: JavaItem) -> dict[str, DubboProviders]:
+        return {
+            group: await self._providers_of(item, Pattern(item.namespace, group, dubbo.PROVIDERS))
+            for group in (await self._namespace(item)).provider_groups
+        }
+
+    async def _providers_of(self, item: JavaItem, target: Target) -> DubboProviders:
+        new = DubboProviders(self._service_cache, target)
+        return await _follow(item, self._providers, target, new)
 
     async def _application(self, item: JavaItem) -> str:
         """Return the only application that offers an item's interface, or ""."""
@@ -203,13 +241,25 @@ class JavaItems:
         names = dubbo.mapped_applications(b"".join(v.content or b"" for _, v in mapping))
         if not names:
             # Providers that register only their interfaces write no mapping.
-            key = ServiceKey(item.namespace, DEFAULT_GROUP, service)
-            new = DubboProviders(self._service_cache, key)
-            names = (await _follow(item, self._providers, key, new)).applications()
+            for group in (await self._namespace(item)).provider_groups:
+                key = ServiceKey(item.namespace, group, service)
+                named = (await self._providers_of(item, key)).applications()
+                if named and group == DEFAULT_GROUP:
+                    names = named
+                    break
+                names |= named
         return names.pop() if len(names) == 1 else ""
 
     async def _items(self, item: JavaItem, target: Target) -> StoredItems:
         return await _follow(item, self._sources, target, StoredItems(self._cache, target))
+
+    async def _refresh_groups(self) -> None:
+        while await self._has_namespaces.wait():
+            await asyncio.sleep(_GROUPS_CHECK_S)
+            for each in list(self._namespaces.values()):
+                await each.maybe_refresh()
+            if not self._namespaces:
+                self._has_namespaces.clear()
 
     async def _update_stale(self) -> None:
         while True:

@@ -16,6 +16,7 @@ from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import RuleDocument
@@ -79,7 +80,7 @@ class DubboProviders(RuleSource[model_pb2.Instance]):
 
 
 class StoredItems(RuleSource[pb.ConfigVersion]):
-    """A subscription to one item, or to the items of a namespace that may hold rules."""
+    """A subscription to one item, or to the items of a group that may hold rules."""
 
     def __init__(self, cache: ItemCache, target: Target) -> None:
         super().__init__(cache, target)
@@ -111,6 +112,9 @@ class StoredItems(RuleSource[pb.ConfigVersion]):
             if self._book is None or self._book_changes != changes:
                 documents = {}
                 for name, version in list(self.present(DocumentName.from_item)):
+                    named = DocumentName.from_item(name)
+                    if named and is_dormant(self._target.group, named, version.labels):
+                        continue
                     at = name, version.revision
                     if at not in self._documents:
                         self._documents[at] = await self._read(items, name, version)

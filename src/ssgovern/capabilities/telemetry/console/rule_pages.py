@@ -154,6 +154,8 @@ async def _fill(visit: PageVisit) -> None:
     if key is None:
         visit.show("rules", "rule_services", _services(totals.counts), totals.more)
         return
+    if not at.text("group"):
+        key = await _in_own_group(visit, key)
     own = [each for each in totals.counts if each.resource and each.counted_by == service]
     own.sort(key=lambda each: each.resource != INBOUND)
     resource = at.text("resource") or (own[0].resource if own and not at.text("rule") else "")
@@ -171,6 +173,23 @@ async def _fill(visit: PageVisit) -> None:
     visit.show("rules", "rule_rows", figures[: limits.CONSOLE_ROWS_MAX], name, rules_url(key), own)
     if own:
         await _show_resources(visit, key, own, name, totals.more)
+
+
+async def _in_own_group(visit: PageVisit, key: ServiceKey) -> ServiceKey:
+    """Return a service in its only group, unless it has rules in the default group."""
+
+    async def ask() -> list[ServiceKey]:
+        registry = await visit.site.backend.cluster_client.registry(key.namespace)
+        listed = await registry.services(key.service, timeout=limits.CONSOLE_TIMEOUT_MS / 2000)
+        return [each.key for each in listed if each.service == key.service]
+
+    keys = await visit.call.queries.fetch(("groups", key), ask, fresh_s=_SOURCES_FRESH_S)
+    if isinstance(keys, SsGovernError) or len(keys) != 1 or keys == [key]:
+        return key
+    if (reach := visit.reach()) is not None and not reach.matches(keys[0]):
+        return key
+    has_rules = any(each.service == key.service for each in await _documents(visit, key))
+    return key if has_rules else keys[0]
 
 
 def _services(counts: Iterable[RuleCounts]) -> list[ServiceRow]:
@@ -222,7 +241,7 @@ async def _show_resources(
     for each in own[first : first + size]:
         links = []
         for kind, service, suffix, fields in offers_for(each):
-            ruled = ServiceKey(key.namespace, DEFAULT_GROUP, service)
+            ruled = key._replace(service=service)
             if may_publish(visit, ruled, kind):
                 texts = {f"set-{name}": text for name, text in fields.items()}
                 form = url(f"{rules_url(ruled)}/edit", kind=kind, rule="0", **texts)

@@ -17,6 +17,7 @@ from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
 )
+from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.operating.access import AccessAdministration
 
@@ -137,5 +138,48 @@ def test_a_node_is_named_for_the_callers_on_its_ports(tmp_path: Path) -> None:
         await served.http["nacos"].get("/nacos/v1/ns/instance/list?serviceName=orders")
         [node] = await followers_of(RuleStore(served.registry), "orders")
         assert "only Sentinel and Dubbo obey rules" in node.problem
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_service_gets_the_rules_of_its_only_group_and_of_the_default_one(tmp_path: Path) -> None:
+    """Another team's rules never apply, and the status reports a name that is in two groups."""
+
+    async def body(served: Served) -> None:
+        registry = served.registry
+        for calls, group in enumerate(("default", "shop", "other"), 1):
+            await registry.configuration.publish(LIMITS, limit(calls), group=group)
+        await registry.register("unrelated", group="other", host="127.0.0.1", port=1)
+        sentinel = Listener(served, "orders-system-rules", "SENTINEL_GROUP")
+        assert await sentinel.changed() == [{"qps": 1}]
+        await registry.register("orders", group="shop", host="127.0.0.1", port=1)
+        assert await sentinel.changed() == [{"qps": 2}, {"qps": 1}]
+        flows = (await Listener(served, "orders-gw-flow", "SENTINEL_GROUP").get()).json()
+        assert len({each["resource"] for each in flows}) == 2
+
+        await registry.register("orders", group="other", host="127.0.0.1", port=2)
+        assert await sentinel.changed() == [{"qps": 1}]
+        [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
+        assert "also registers in other" in str(status.shortfalls[0])
+
+    with_nacos(tmp_path, body)
+
+
+def test_an_interface_gets_the_rules_of_its_providers_group(tmp_path: Path) -> None:
+    """The application itself need not register."""
+
+    async def body(served: Served) -> None:
+        route = "{kind: route, service: orders, rules: [{to: {zone: a}}]}"
+        await served.registry.configuration.publish(ROUTES, route, group="shop")
+        await served.registry.register(
+            "providers:a.B::",
+            group="shop",
+            host="127.0.0.1",
+            port=1,
+            metadata={"application": "orders"},
+        )
+        assert "zone = a" in str(
+            await Listener(served, "a.B::.condition-router", "dubbo").changed()
+        )
 
     with_nacos(tmp_path, body)
