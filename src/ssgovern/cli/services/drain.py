@@ -11,8 +11,10 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_table, visible
+from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.client.operating.subscribers import Delivery, Release, ServiceSubscribers, Subscriber
 from ssgovern.client.registry import Registry
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 
 WAIT_S = 30.0
 """How long commands wait for subscribers by default."""
@@ -30,6 +32,7 @@ _DRAIN_HELP = """\b
 Examples:
   ss-govern drain orders 10.0.0.7:8080                  then it is safe to restart it
   ss-govern drain orders 10.0.0.7:8080 --deregister --grace 10
+INSTANCE is an id, or a HOST:PORT that only one instance has.
 The instance is disabled, and stays disabled when it registers again: `ss-govern update
 orders 10.0.0.7:8080 --enable` puts it back. Exit code 1 if a subscriber did not confirm in
 time, or if the instance registered again meanwhile; it is then not deregistered. Callers on
@@ -43,6 +46,7 @@ the ports of other registries cannot confirm: a warning names those ports.
 async def subscribers(target: Target, service: str) -> int:
     """Show the subscribers of SERVICE, and the revision each has applied."""
     async with connected(target) as registry:
+        target = await for_reading(target, registry, service)
         found = await registry.subscribers(service, group=target.group_name)
     return show_subscribers(target, "service", service, found)
 
@@ -150,10 +154,10 @@ async def drain(
     target: Target, service: str, instance_id: str, deregister: bool, grace: float, wait_s: float
 ) -> int:
     """Take INSTANCE of SERVICE out of traffic, and wait until all subscribers have applied that."""
-    async with connected(target) as registry:
+    async with connected(target) as registry, naming_group(target, registry, service):
         release = await registry.drain(
             service,
-            instance_id,
+            await id_of(target, registry, service, instance_id),
             group=target.group_name,
             any_owner=True,
             deregister=deregister,
@@ -169,6 +173,24 @@ async def drain(
     return code
 
 
+async def id_of(target: Target, registry: Registry, service: str, given: str) -> str:
+    """Return the id of the only instance at an address. Any other text is returned as it is."""
+    try:
+        instances = await registry.get(service, group=target.group_name)
+    except PermissionDeniedError:
+        # An id needs no right to read.
+        return given
+    ids = [each.id for each in instances if each.address == given]
+    if not ids or any(each.id == given for each in instances):
+        return given
+    if len(ids) > 1:
+        raise InvalidArgumentError(
+            f"{len(ids)} instances of {service} are at {given}: name {' or '.join(sorted(ids))}",
+            field="INSTANCE",
+        )
+    return ids[0]
+
+
 async def release_instance(
     target: Target, registry: Registry, service: str, instance_id: str, wait_s: float
 ) -> int:
@@ -181,6 +203,8 @@ async def release_instance(
         timeout=wait_s,
         on_progress=None if target.json else print_unconfirmed,
     )
+    if not release.removed:
+        await print_group_advice(target, registry, service)
     return report(target, release)
 
 
@@ -214,9 +238,10 @@ def report(target: Target, release: Release) -> int:
         click.echo(f"{done} {place}", err=True)
         click.echo(f"Not confirmed by all subscribers: {missing(delivery)}.", err=True)
     if release.drained is not None and not release.removed:
+        group = f" -g {target.group}" if target.group else ""
         click.echo(
             "It stays out of service when it registers again, until"
-            f" `ss-govern update {release.key.service} {visible(release.instance_id)} --enable`.",
+            f" `ss-govern update {place} --enable{group}`.",
             err=True,
         )
     if delivery.silent_total:

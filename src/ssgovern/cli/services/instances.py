@@ -15,8 +15,9 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import stop_requested
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.output import print_json, toned, visible
-from ssgovern.cli.services.drain import WAIT_S, release_instance
+from ssgovern.cli.services.drain import WAIT_S, id_of, release_instance
 from ssgovern.cli.services.formatting import instance_document, print_instances
+from ssgovern.cli.services.groups import naming_group, print_group_advice
 from ssgovern.client.registering.presence import Place
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
@@ -216,7 +217,7 @@ async def deregister(
     """Remove INSTANCE of SERVICE, regardless of its owner."""
     if wait_s is not None and if_revision:
         raise click.UsageError("--wait and --if-revision cannot be combined")
-    async with connected(target) as registry:
+    async with connected(target) as registry, naming_group(target, registry, service):
         if wait_s is not None:
             return await release_instance(target, registry, service, instance_id, wait_s)
         removed = await registry.deregister(
@@ -226,6 +227,8 @@ async def deregister(
             any_owner=True,
             if_revision=if_revision,
         )
+        if not removed:
+            await print_group_advice(target, registry, service)
     if target.json:
         print_json({"service": service, "instance": instance_id, "removed": removed})
     elif removed:
@@ -274,10 +277,10 @@ async def update(
     given = (weight, status, enabled)
     if all(each is None for each in given) and not (meta or unset or clear_meta or reset):
         raise click.UsageError("nothing to change: pass at least one of the options")
-    async with connected(target) as registry:
+    async with connected(target) as registry, naming_group(target, registry, service):
         instance = await registry.update(
             service,
-            instance_id,
+            await id_of(target, registry, service, instance_id),
             group=target.group_name,
             weight=weight,
             status=None if status is None else Status[status.upper()],

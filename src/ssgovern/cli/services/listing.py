@@ -9,6 +9,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table
 from ssgovern.cli.services.formatting import instance_document, print_instances
+from ssgovern.cli.services.groups import for_reading
 
 _SERVICES_HELP = """\b
 Examples:
@@ -92,6 +93,7 @@ def _available(available: int, instances: int) -> Cell:
 async def get(target: Target, service: str, available: bool) -> int:
     """Show the instances of SERVICE."""
     async with connected(target) as registry:
+        target = await for_reading(target, registry, service)
         instances = await registry.get(service, group=target.group_name)
     if available:
         instances = tuple(instance for instance in instances if instance.available)

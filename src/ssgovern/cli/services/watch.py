@@ -13,6 +13,7 @@ from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.cli.services.formatting import difference, instance_document, metadata_text, state
+from ssgovern.cli.services.groups import for_reading
 from ssgovern.client.following.subscription import PrefixSubscription, Subscription
 from ssgovern.client.values import Change
 from ssgovern.errors import InvalidArgumentError
@@ -50,6 +51,7 @@ async def watch(target: Target, pattern: str, changes: int | None) -> int:
                     for service in many.services:
                         follower.show_list(service, many.instances(service))
                     return await follower.follow(many, changes)
+            target = await for_reading(target, registry, name)
             async with registry.subscribe(name, group=target.group_name) as one:
                 follower = _Follower(target, (name,))
                 follower.show_list(name, one.instances)

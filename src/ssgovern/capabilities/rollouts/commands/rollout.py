@@ -19,6 +19,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, visible
+from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError
 
@@ -217,6 +218,7 @@ async def start(
         raise click.UsageError("--blue-green is --steps confirm: give only one of them")
     async with connected(target) as registry:
         client = _client(registry, target, service)
+        await print_group_advice(target, registry, service)
         if wait or script:
             await finish_last(client, target, plan.get("to", ""), script)
         if (item := plan.get("config")) and not await _put_on_trial(
@@ -293,6 +295,8 @@ async def status(target: Target, /, service: str, wait: bool, script: str) -> in
     if not service and (wait or script):
         raise click.UsageError("name the service to wait for")
     async with connected(target) as registry:
+        if not script:
+            target = await for_reading(target, registry, service)
         client = _client(registry, target, service)
         if not service:
             found = await client.listed("recent")
@@ -325,6 +329,7 @@ async def history(target: Target, /, service: str) -> None:
     from ssgovern.capabilities.rollouts.commands import following
 
     async with connected(target) as registry:
+        target = await for_reading(target, registry, service)
         found = await _client(registry, target, service).listed("history")
         await following.show_list(target, registry, found, f"{service} has had no rollout")
 
@@ -332,7 +337,7 @@ async def history(target: Target, /, service: str) -> None:
 async def _steer(
     target: Target, service: str, command: str, *, wait: bool = False, script: str = ""
 ) -> int:
-    async with connected(target) as registry:
+    async with connected(target) as registry, naming_group(target, registry, service):
         client = _client(registry, target, service)
         found = await client.rollout("command", {"command": command})
         return await _report(client, target, found, wait=wait, script=script)

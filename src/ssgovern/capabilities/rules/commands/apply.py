@@ -27,6 +27,7 @@ from ssgovern.capabilities.rules.commands.results import (
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
+from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import (
     ReleasedDocument,
@@ -37,6 +38,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
+from ssgovern.cli.services.groups import print_group_advice
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 
 paths_argument = click.argument(
@@ -89,6 +91,26 @@ async def _denials(store: RuleStore, changed: Sequence[LocalDocument]) -> list[S
         except PermissionDeniedError as error:
             found.append(error)
     return found
+
+
+async def _wakings(
+    store: RuleStore,
+    unchanged: Mapping[DocumentName, LocalDocument],
+    stored: Mapping[DocumentName, StoredDocument],
+) -> list[RuleChange]:
+    """Return a change for each dormant document that the user may publish again."""
+    changes = []
+    for name, local in unchanged.items():
+        # Publishing would end a trial.
+        if is_dormant(store.group_of(name), name, stored[name].version.labels) and not (
+            stored[name].trial or await _denials(store, [local])
+        ):
+            click.echo(
+                f"{name.title} is dormant: publishing it again applies it to Sentinel and Dubbo",
+                err=True,
+            )
+            changes.append(RuleChange(name, "change"))
+    return changes
 
 
 async def _review(
@@ -189,7 +211,14 @@ async def apply(
             )
         denials = await _denials(store, [local[c.name] for c in changes if c.name in local])
         if denials and not dry_run:
+            for service in sorted({each.name.service for each in changes}):
+                await print_group_advice(target, registry, service)
             raise denials[0]
+        if audience is None:
+            changed = {each.name for each in changes}
+            changes += await _wakings(
+                store, {k: v for k, v in local.items() if k not in changed}, stored
+            )
         refusal = "this token is not allowed to make the change"
         warnings = [ChangeWarning("not-allowed", f"{refusal}: {each.message}") for each in denials]
         if strict:

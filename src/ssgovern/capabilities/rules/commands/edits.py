@@ -24,6 +24,7 @@ from ssgovern.capabilities.rules.store import (
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
+from ssgovern.cli.services.groups import naming_group
 from ssgovern.errors import NotFoundError
 
 
@@ -39,7 +40,8 @@ async def delete(
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name)
         for change in changes:
-            await store.get(change.name)
+            async with naming_group(target, registry, change.name.service):
+                await store.get(change.name)
         for change in changes:
             change.version = await store.delete(change.name, comment=comment)
             print_change(target, store, change)
@@ -65,7 +67,7 @@ async def restore(
 ) -> int:
     """Roll back: publish an earlier VERSION of a document again. This also ends a trial."""
     change = RuleChange(DocumentName.from_title(document), "restore")
-    async with connected(target) as registry:
+    async with connected(target) as registry, naming_group(target, registry, change.name.service):
         store = RuleStore(registry, target.group_name)
         change.version = await store.restore(
             change.name, version, comment=comment, revives_keys=revive_keys
@@ -95,7 +97,7 @@ async def switch(
     target: Target, service: str, name: str, state: str, comment: str, wait_s: float | None
 ) -> int:
     """Turn a service's switch on or off. While it is on, it answers in the service's place."""
-    async with connected(target) as registry:
+    async with connected(target) as registry, naming_group(target, registry, service):
         store = RuleStore(registry, target.group_name)
         thrown = await store.set_switch(service, name, on=state == "on", comment=comment)
         change = RuleChange(thrown.checked.name, "change" if thrown.is_changed else "none")

@@ -26,6 +26,7 @@ from ssgovern.capabilities.rules.checking.warnings import (
 )
 from ssgovern.capabilities.rules.commands import apply, edits
 from ssgovern.capabilities.rules.commands.files import read_documents, read_text
+from ssgovern.capabilities.rules.commands.groups import store_for_reading
 from ssgovern.capabilities.rules.commands.statuses import print_statuses
 from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
@@ -164,7 +165,7 @@ def check(
 async def list_rules(target: Target, service: str | None) -> int:
     """List all documents, or those that apply to SERVICE."""
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
+        store = await store_for_reading(target, registry, service or "")
         found = await store.stored(*((service, EVERY_SERVICE) if service else ()))
         authors = await shown_authors(registry, (each.version.author for each in found))
     if target.json:
@@ -175,7 +176,7 @@ async def list_rules(target: Target, service: str | None) -> int:
         ]
         print_json({"documents": rows})
     elif not found:
-        where = f"namespace {target.namespace}, group {target.group_name}"
+        where = f"namespace {target.namespace}, group {store.group}"
         click.echo(f"No rules in {where}. `ss-govern rules --help` shows a first one.", err=True)
     else:
         lines = [
@@ -210,14 +211,15 @@ def _summary(parsed: RuleDocument | None) -> str:
 async def show(target: Target, what: str, version: int | None) -> int:
     """Print the YAML of a service's documents, or of one document such as orders.route."""
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
         try:
             name = DocumentName.from_title(what)
         except InvalidArgumentError:
             if version:
                 raise
+            store = await store_for_reading(target, registry, what)
             found = {each.name: each.version for each in await store.stored(what)}
         else:
+            store = await store_for_reading(target, registry, name.service)
             found = {name: await store.get(name, version or 0)}
     if not found:
         raise NotFoundError(f"there are no rules for {what}", name=what)
@@ -239,7 +241,7 @@ async def history(target: Target, title: str) -> int:
     """List the versions of a document, such as orders.route."""
     name = DocumentName.from_title(title)
     async with connected(target) as registry:
-        group = RuleStore(registry, target.group_name).group_of(name)
+        group = (await store_for_reading(target, registry, name.service)).group_of(name)
         found = await registry.configuration.history(name.item, group=group)
         authors = await shown_authors(registry, (each.author for each in found))
     if target.json:
@@ -262,7 +264,7 @@ async def followers(target: Target, service: str) -> int:
     it are named, with the remedy.
     """
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
+        store = await store_for_reading(target, registry, service)
         found = await followers_of(store, service)
         statuses = await RuleSurvey(store, time.time()).of_service(service)
     if target.json:
@@ -388,10 +390,10 @@ async def explain_call(
         found = explain(in_force, service, request, _imagined(instances) or None)
     else:
         async with connected(target) as registry:
-            store = RuleStore(registry, target.group_name)
+            store = await store_for_reading(target, registry, service)
             found = await store.explain(service, request, time.time(), instead=local)
             statuses = await RuleSurvey(store, time.time()).of_explained(service, found, local)
-            if warning := await _why_unknown(registry, target.group_name, service):
+            if warning := await _why_unknown(registry, store.group, service):
                 click.echo(f"warning: {visible(warning)}", err=True)
     if target.json:
         steps, documents = [e._asdict() for e in found.steps], [e.document() for e in statuses]

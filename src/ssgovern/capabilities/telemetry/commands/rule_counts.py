@@ -36,14 +36,14 @@ Sentinel does not say which rule refused a call, so a rule shows the calls of it
 async def rules(target: Target, /, *, service: str, **given: object) -> None:
     """Show the calls that each limit, breaker and switch passed and refused."""
     # Imported here, because they would slow down `--help` and every other command.
+    from ssgovern.capabilities.rules.commands.groups import store_for_reading
     from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
     from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
-    from ssgovern.capabilities.rules.store import RuleStore
     from ssgovern.capabilities.telemetry.rule_counts import RuleCountsList
     from ssgovern.capabilities.telemetry.rule_figures import RuleFigures, figures_of
 
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
+        store = await store_for_reading(target, registry, service)
         stored = await store.read(await store.listed(service, EVERY_SERVICE))
         query = queries.query_of(target, {"service": service, **given})
         answer = await queries.ask(registry, "rules", query)
