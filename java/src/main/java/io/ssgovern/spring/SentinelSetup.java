@@ -35,6 +35,8 @@ final class SentinelSetup {
   private static final String PREFIX = "spring.cloud.sentinel.";
   private static final String LIBRARY = "com.alibaba.csp.sentinel.";
   private static final String GROUP = "SENTINEL_GROUP";
+  private static final String DASHBOARD = "csp.sentinel.dashboard.server";
+  private static final String PROJECT = "project.name";
   private static final String NACOS_TLS = "nacos.remote.client.rpc.tls.enable";
 
   /** Each type of rule, with the class and method that return the rules in force. */
@@ -81,6 +83,11 @@ final class SentinelSetup {
   void addTo(ConfigurableApplicationContext context) {
     String name = "ssGovernSentinelSetup";
     context.getEnvironment().getPropertySources().addLast(new MapPropertySource(name, derived));
+    if (derived.containsKey(PROJECT)) {
+      // Sentinel reads these once, and a bean may use it before Spring Cloud Alibaba sets them.
+      System.setProperty(DASHBOARD, (String) derived.get(PREFIX + "transport.dashboard"));
+      System.getProperties().putIfAbsent(PROJECT, environment.getProperty(PROJECT, service));
+    }
     SmartInitializingSingleton check =
         () -> {
           checkRulesInCode();
@@ -94,12 +101,12 @@ final class SentinelSetup {
   }
 
   private void deriveDashboard() {
-    String own = "csp.sentinel.dashboard.server";
     try {
       if (Leftovers.isSet(environment, PREFIX + "transport.dashboard")
-          || environment.containsProperty(own)
+          || environment.containsProperty(DASHBOARD)
           || environment.containsProperty("csp.sentinel.config.file")
-          || PropertiesLoaderUtils.loadAllProperties("sentinel.properties").containsKey(own)) {
+          || PropertiesLoaderUtils.loadAllProperties("sentinel.properties")
+              .containsKey(DASHBOARD)) {
         return;
       }
     } catch (IOException e) {
@@ -108,7 +115,7 @@ final class SentinelSetup {
     derived.put(
         PREFIX + "transport.dashboard",
         addresses(hasTls ? "https://" : "", settings.sentinelPort()));
-    derived.put("project.name", service);
+    derived.put(PROJECT, service);
   }
 
   private void deriveSources(Predicate<String> hasClass) {

@@ -79,6 +79,14 @@ class AutoSetupTest extends Fixture {
   }
 
   @Test
+  void sentinelKnowsItsNameAndDashboardBeforeAnyBeanExists() {
+    setup().addTo(context);
+    String dashboard = System.clearProperty("csp.sentinel.dashboard.server");
+    assertEquals("web", System.clearProperty("project.name"));
+    assertEquals("node:8858", dashboard);
+  }
+
+  @Test
   void explicitSourcesAndDashboardsStay() {
     Map<String, Object> derived = setup(SOURCES + "a.file.ruleType", "FLOW", DASHBOARD, "").derived;
     assertNull(derived.get(FLOW + "data-id"));
