@@ -162,6 +162,27 @@ def test_spring_boot_admin_finds_later_services(spring: SpringSite, release: str
 
 
 @both
+def test_one_property_connects_sentinel_in_the_old_group(spring: SpringSite, release: str) -> None:
+    """A gateway without a data source of its own obeys a limit of its Nacos group."""
+    grants = "default shop/* register,read", "default SENTINEL_GROUP/edge-* config-read"
+    settings = (
+        "spring.cloud.nacos.discovery.group=shop",
+        "ssgovern.auto-setup=true",
+        f"ssgovern.token={token_with(spring.site.env, 'shop', *grants)}",
+        f"ssgovern.nacos-port={spring.site.node.arguments[-1]}",
+    )
+    limit = "{kind: limit, service: edge, rules: [{match: {path: /shop}, concurrency: 0}]}"
+    spring.site.apply(limit, options="-g shop")
+    try:
+        edge = spring.probe(release, "Edge", *route_to_stock(release), *settings, having="sentinel")
+        wait_until(lambda: "group shop" in edge.said(), edge.said, START_S)
+        wait_until(lambda: get(edge.port, "/shop")[0] == 429, edge.said, START_S)
+        assert "Sentinel gets no rules" not in edge.said()
+    finally:
+        spring.site.run("rules delete edge.limit -g shop")
+
+
+@both
 def test_sentinels_gateway_rules(spring: SpringSite, release: str) -> None:
     """A gateway with Sentinel's adapter obeys limits on paths, on keys and on a route."""
     settings = [*route_to_stock(release), "spring.cloud.sentinel.eager=true"]
