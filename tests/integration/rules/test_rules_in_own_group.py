@@ -73,3 +73,18 @@ def test_reads_find_the_only_group_and_writes_name_it(tmp_path: Path) -> None:
         assert "pass -g other or -g shop" in await run(served, "get stock", 1)
 
     with_nacos(tmp_path, body)
+
+
+def test_a_limit_names_its_twin_in_the_default_group(tmp_path: Path) -> None:
+    """Sentinel obeys both, unless the twin belongs to a namesake in the default group."""
+    (file := tmp_path / "limit.yaml").write_text(LIMIT)
+
+    async def body(served: Served) -> None:
+        registry, trial = served.registry, f"rules apply {file} -g shop --dry-run"
+        await registry.register("stock", group="shop", host="127.0.0.1", port=1)
+        await registry.configuration.publish("@stock/ssg-rules.limit.yaml", LIMIT)
+        assert "[twin-limit]" in await run(served, trial)
+        await registry.register("stock", host="127.0.0.1", port=2)
+        assert "[twin-limit]" not in await run(served, trial)
+
+    with_nacos(tmp_path, body)

@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.language.model import (
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
 from ssgovern.errors import NotFoundError
-from ssgovern.model import Instance, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _SWITCH_SHOWN_S = 86_400
@@ -136,10 +136,28 @@ class _Surroundings:
         if service == EVERY_SERVICE and selects:
             for each in warnings.of_instances(document, await self._anywhere(document), now_s):
                 yield each
+        if document.kind == "limit" and (twins := await self._twins(service)):
+            yield (
+                "twin-limit",
+                f"Sentinel also obeys {twins} in the group {DEFAULT_GROUP}. Move those limits here",
+            )
         alarms = [e for e in document.rules if isinstance(e, AlarmRule) and e.on and e.tell]
         if alarms and self._allows("read", service):
             for each in warnings.of_receivers(alarms, await self._known_receivers(service)):
                 yield each
+
+    async def _twins(self, service: str) -> str:
+        """Name the default group's limits for a service that runs only in its own group."""
+        if self._group == DEFAULT_GROUP or service == EVERY_SERVICE:
+            return ""
+        titles = [
+            name.title
+            for name, *_ in await RuleStore(self._registry, DEFAULT_GROUP).listed(service)
+            if name.kind == "limit" and self._allows("config-read", name.item, DEFAULT_GROUP)
+        ]
+        keys = await self._visible_services() if titles else []
+        is_only_here = {each.group for each in keys if each.service == service} == {self._group}
+        return ", ".join(titles) if is_only_here else ""
 
     def _allows(self, action: str, name: str, group: str = "") -> bool:
         key = ServiceKey(self._registry.namespace, group or self._group, name)
