@@ -9,7 +9,6 @@ import json
 import re
 from dataclasses import replace
 from datetime import UTC, date, datetime, time
-from ipaddress import ip_network
 from typing import Any
 
 from ssgovern.capabilities.rules.language import alarm_conditions, entry_parsing, model
@@ -42,6 +41,7 @@ from ssgovern.capabilities.rules.language.values import (
     whole,
 )
 from ssgovern.errors import SsGovernError
+from ssgovern.model.hosts import network_in
 
 _DAY_S = 86_400
 _TOKEN = r"[!#$%&'+.^_`|~0-9A-Za-z-]+"
@@ -107,7 +107,7 @@ def _rpc_pattern(value: object) -> str:
 
 def _network(value: object) -> str:
     try:
-        return str(ip_network(text(value), strict=False))
+        return str(network_in(text(value), strict=False))
     except ValueError:
         raise expected("an address or a network, such as 10.0.0.0/8", value) from None
 
