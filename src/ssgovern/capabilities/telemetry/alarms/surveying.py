@@ -27,6 +27,7 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.health.causes import with_causes
 from ssgovern.health.checklist import DISK_FREE_BYTES_LOW
 from ssgovern.health.findings import Finding, found, named
+from ssgovern.health.restores import check_restores
 from ssgovern.health.tokens import check_tokens
 from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import TaskGroup
@@ -88,12 +89,13 @@ class ClusterSurvey:
         ]
         since_ms = context.runtime.wall_ms() - 1000 * (context.settings.notice_after_s + _OUTAGE_S)
         voters = [each.node_id for each in monitor.status().nodes if each.candidate]
-        tokens = state_to_show(context.access.state).tokens
+        access = state_to_show(context.access.state)
         return [
             *for_people(list(with_causes(health.findings))),
             *low,
             *check_outage(facts, voters, since_ms),
-            *check_tokens(tokens, facts, context.runtime.wall_ms()),
+            *check_tokens(access.tokens, facts, context.runtime.wall_ms()),
+            *check_restores(access),
         ]
 
     async def _collectors(self) -> list[Finding]:
