@@ -168,8 +168,8 @@ async def from_nacos(
 @patterns_option("--config", "items", "Also copy the KV keys that match; '*' for all.")
 @click.option(
     "--kv-group",
-    default=DEFAULT_GROUP,
-    show_default=True,
+    default="",
+    show_default=DEFAULT_GROUP,
     metavar="NAME",
     help="Group for the copied keys, as in the nodes' `consul.kv_group`.",
 )
@@ -186,7 +186,13 @@ async def from_consul(target: Target, /, url: str, kv_group: str, **given: Any) 
     """
     options = BridgeOptions(**given)
     end, token = _open("Consul", url, (8500, ""), target, options, "CONSUL_HTTP_TOKEN")
-    old = ConsulSide(end.http, token, options.ttl, kv_group)
+    if options.items and not kv_group:
+        click.echo(
+            f"warning: the keys go to the group {DEFAULT_GROUP}, but a cluster from `cluster init`"
+            " may serve the group consul. Pass the nodes' consul.kv_group as --kv-group.",
+            err=True,
+        )
+    old = ConsulSide(end.http, token, options.ttl, kv_group or DEFAULT_GROUP)
     end = replace(end, warning=LOCKS_WARNING)
     return await run_bridge(target, target.namespace, target.group_name, options, end, old, old)
 
