@@ -10,6 +10,7 @@ import asyncio
 import itertools
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 from probed_services import RESET, Trial
@@ -145,7 +146,9 @@ async def adapts_to_lag(trial: Trial) -> bool:
 
 async def shares(trial: Trial) -> bool:
     for _ in range(60):
-        await trial.call_elsewhere()
+        # The call counts although a port of Dubbo never answers it.
+        with suppress(TimeoutError):
+            await asyncio.wait_for(trial.call_elsewhere(), 0.1)
         await asyncio.sleep(0.05)
     return any(each.status != 200 for each in await trial.steadily(1))
 
