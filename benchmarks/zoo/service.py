@@ -34,7 +34,9 @@ class Instance:
         self._calls, self._first_s = 0, 0.0
         self._script, self._item = f"/{version}.js", None
         if release == "shared-item":
-            self._item = ssgovern.blocking.connect(client_name=service).config("shared.json")
+            registry = ssgovern.blocking.connect(client_name=service)
+            registry.open()
+            self._item = registry.config("shared.json")
 
     async def __call__(self, scope: Any, _receive: Any, send: Any) -> None:
         if scope["type"] != "http":
