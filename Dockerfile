@@ -1,4 +1,4 @@
-# An image of the node and the command: docker build -t ss-govern . ; docs/containers.md
+# An image of the node and the command: docker build -t ss-govern . ; docs/en/operate/containers.md
 ARG PYTHON=3.13
 
 FROM python:${PYTHON}-slim AS build

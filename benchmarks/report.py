@@ -1,4 +1,4 @@
-"""Formats results as a terminal table, and as Markdown for docs/benchmarks.md.
+"""Formats results as a terminal table, and as Markdown for docs/en/explanation/benchmarks.md.
 
 A row has a description, each contender's figure, the target, and notes with supporting evidence.
 """
@@ -113,7 +113,7 @@ def text(report: Report) -> str:
 
 
 def markdown(report: Report, title: str) -> str:
-    """Return the section for docs/benchmarks.md, between the lines that mark it."""
+    """Return the section for docs/en/explanation/benchmarks.md, between the lines that mark it."""
     head, rows = _grid(report.results, judged=False)
     lines = [_BEGIN.format(title), ""]
     lines.append("| " + " | ".join(head) + " |")

@@ -45,9 +45,9 @@ def broken(document: Path) -> list[str]:
 
 def unlisted_decisions() -> list[str]:
     """Return a fault for each ADR that its index lacks."""
-    index = (ROOT / "docs/adr/README.md").read_text(encoding="utf-8")
-    names = sorted(each.name for each in ROOT.glob("docs/adr/[0-9]*.md"))
-    return [f"docs/adr/README.md does not list {name}" for name in names if name not in index]
+    index = (ROOT / "docs/design/README.md").read_text(encoding="utf-8")
+    names = sorted(each.name for each in ROOT.glob("docs/design/[0-9]*.md"))
+    return [f"docs/design/README.md does not list {name}" for name in names if name not in index]
 
 
 def main() -> None:

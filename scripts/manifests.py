@@ -21,7 +21,7 @@ MANIFEST = ROOT / "deploy/kubernetes/ss-govern.yaml"
 # As in the manifests of earlier releases, which must upgrade in place on any number of hosts.
 _VALUES = "image.repository=ss-govern,replicas=null,spread=preferred"
 _HEAD = """\
-# Three or more nodes and a collector. Set your image in both; docs/kubernetes.md has the steps.
+# Three or more nodes and a collector. Set your image in both; see docs/en/operate/kubernetes.md.
 # `make manifests` writes this file from the chart in deploy/helm/.
 #
 # Over the manifest of version 0.2, run this once before `apply`, or only one pod will be left:

@@ -10,7 +10,7 @@ from ssgovern.capabilities.rules.enforcers.support import Enforcer
 from ssgovern.capabilities.rules.language.fields import declared_fields
 
 _DOCS = Path(__file__).parents[1] / "docs"
-_PAGES = "rules-fields.md", "rules-fields.zh-CN.md"
+_PAGES = "en/reference/rule-fields.md", "zh/reference/rule-fields.md"
 _MARK = "<!-- scripts/rule_fields.py writes the rest of this page. -->"
 
 

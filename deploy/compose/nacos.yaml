@@ -1,4 +1,4 @@
-# One node in place of nacos/nacos-server; see docs/containers.md.
+# One node in place of nacos/nacos-server; see docs/en/operate/containers.md.
 #   docker compose -f deploy/compose/nacos.yaml up -d
 #   docker compose -f deploy/compose/nacos.yaml exec nacos cat admin.password
 name: ss-govern-nacos

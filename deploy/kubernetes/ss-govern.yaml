@@ -1,4 +1,4 @@
-# Three or more nodes and a collector. Set your image in both; docs/kubernetes.md has the steps.
+# Three or more nodes and a collector. Set your image in both; see docs/en/operate/kubernetes.md.
 # `make manifests` writes this file from the chart in deploy/helm/.
 #
 # Over the manifest of version 0.2, run this once before `apply`, or only one pod will be left:

@@ -1,6 +1,6 @@
 """Lays out one language's pages for the generator, with their links and their navigation.
 
-The table of contents in docs/README.md is the navigation. A file outside docs/ that a page links
+A language's README.md is its navigation. A file outside docs/ that a page links
 to becomes a page too, so that the site needs no repository.
 """
 
@@ -21,7 +21,7 @@ _TABLE_ROW = re.compile(r"^\|.*", re.M)
 _CODE = re.compile("`[^`]*`")
 _CONTENTS_LINE = re.compile(r"^(##+) (.+)|^- \[(.+?)\]\((.+?)\)", re.M)
 _CHINESE_MARK = ".zh-CN"
-_PLACES = {"README.md": "index.md", "docs/README.md": "contents.md"}
+_PLACES = {"README.md": "index.md", "docs/en/README.md": "contents.md"}
 
 Navigation = list[dict[str, "str | Navigation"]]
 
@@ -33,7 +33,7 @@ class Language(NamedTuple):
     code: str
     folder: str
     mark: str
-    """What the names of its files have before `.md`."""
+    """What the names of its files outside docs/ have before `.md`."""
     home: str
 
 
@@ -41,12 +41,19 @@ ENGLISH = Language("English", "en", "", "", "Home")
 CHINESE = Language("中文", "zh", "zh", _CHINESE_MARK, "首页")
 
 
+def _in_language(source: str, language: Language) -> str:
+    """Return the path that a file's translation would have."""
+    if source.startswith("docs/"):
+        return re.sub("^docs/(en|zh)/", f"docs/{language.code}/", source)
+    return source.replace(_CHINESE_MARK, "").replace(".md", f"{language.mark}.md")
+
+
 def _place_of(source: str) -> str:
     """Return where a file of the repository lies in either language's tree."""
-    source = source.replace(_CHINESE_MARK, "")
+    source = _in_language(source, ENGLISH)
     if source in _PLACES:
         return _PLACES[source]
-    place = source.removeprefix("docs/") if source.startswith("docs/") else f"files/{source}"
+    place = re.sub("^docs/(en/)?", "", source) if source.startswith("docs/") else f"files/{source}"
     # The generator would turn a README into its folder's index.
     place = place.replace("README.md", "about.md")
     return place if place.endswith((".md", ".png")) else f"{place}.md"
@@ -72,26 +79,26 @@ class Tree:
         self.navigation = self._navigation()
 
     def _add(self, source: str) -> str:
-        own = source.replace(_CHINESE_MARK, "").replace(".md", f"{self.language.mark}.md")
+        own = _in_language(source, self.language)
         self._sources[_place_of(source)] = own if (ROOT / own).exists() else source
         return _place_of(source)
 
     def _navigation(self) -> Navigation:
         levels: list[Navigation] = [[{self.language.home: "index.md"}]]
-        contents = self._sources[self._add("docs/README.md")]
+        contents = self._sources[self._add("docs/en/README.md")]
         for marks, heading, title, link in _CONTENTS_LINE.findall(self._read(contents)):
             if marks:
                 levels[len(marks) - 1 :] = [[]]
                 levels[-2].append({heading: levels[-1]})
                 continue
-            place = self._add(posixpath.normpath(f"docs/{link}"))
+            place = self._add(posixpath.normpath(posixpath.join(posixpath.dirname(contents), link)))
             below: Navigation = [
                 {text.partition("\n")[0].removeprefix("# "): name}
                 for name, text in self._generated.items()
                 if name.startswith(place.replace(".md", "/"))
             ]
             levels[-1].append({title: [{title: place}, *below] if below else place})
-        pages = (f"docs/{each.name}" for each in (ROOT / "docs").glob("*.md"))
+        pages = (str(e.relative_to(ROOT)) for e in (ROOT / contents).parent.rglob("*.md"))
         if left_out := sorted(each for each in pages if _place_of(each) not in self._sources):
             raise SystemExit(f"{contents} does not list {', '.join(left_out)}")
         return levels[0]
@@ -133,7 +140,7 @@ class Tree:
             text = _TABLE_ROW.sub(lambda row: _CODE.sub(_with_bare_pipes, row[0]), text)
             text = _LINK_OR_CODE.sub(lambda found: self._link(found, source, place), text)
         # Source code and design decisions would crowd the manual out of the search's results.
-        is_searched = not place.startswith(("files/src/", "files/tests/", "adr"))
+        is_searched = not place.startswith(("files/src/", "files/tests/", "design"))
         return text if is_searched else f"---\nsearch:\n  exclude: true\n---\n{text}"
 
     def _link(self, found: re.Match[str], source: str, place: str) -> str:

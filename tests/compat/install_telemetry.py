@@ -52,7 +52,7 @@ _TOMCAT = (
     "org.apache.tomcat:tomcat-annotations-api:10.1.55",
 )
 _, _GO_OF_PAGE, _NODE_OF_PAGE = re.findall(
-    r"(?s)```sh\n(.*?)```", (ROOT / "docs/languages-grpc.md").read_text("utf-8")
+    r"(?s)```sh\n(.*?)```", (ROOT / "docs/en/guides/services/grpc.md").read_text("utf-8")
 )
 
 

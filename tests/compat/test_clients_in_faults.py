@@ -1,4 +1,4 @@
-"""The table of faults and clients in docs/reliability.md. Select a fault with `-k cut_off`.
+"""The table of faults and clients in the manual. Select a fault with `-k cut_off`.
 
 A fault of one node lasts until every client has fresh data again, so a client that stays at that
 node fails the test. The seconds are printed and not asserted, because the machine may be busy;

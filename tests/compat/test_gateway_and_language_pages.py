@@ -51,12 +51,21 @@ def folder() -> Iterator[Path]:
 
 
 def follow(page: str, folder: Path, **variables: str) -> None:
-    (copy := folder / page).write_text((ROOT / "docs" / page).read_text("utf-8") + _STOP, "utf-8")
+    (copy := folder / "page.md").write_text(
+        (ROOT / "docs" / page).read_text("utf-8") + _STOP, "utf-8"
+    )
     _Reader(folder).follow(str(copy), {"SS_GOVERN_STATE_DIR": str(folder), **variables})
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("page", ["gateway.md", "gateway-auth.md", "languages.md"])
+@pytest.mark.parametrize(
+    "page",
+    [
+        "en/guides/gateway/routes.md",
+        "en/guides/gateway/authentication.md",
+        "en/guides/services/any-language.md",
+    ],
+)
 def test_every_command_prints_what_the_page_shows(page: str, folder: Path) -> None:
     """With only the ports replaced, every command succeeds and has the printed output."""
     follow(page, folder)
@@ -72,4 +81,4 @@ def test_go_and_node_register_obey_a_rule_and_share_a_trace(folder: Path) -> Non
     for name in ("go.mod", "go.sum"):
         shutil.copy(TOOLS / "go-grpc-page" / name, folder)
     (folder / "node_modules").symlink_to(TOOLS / "node-grpc-page/node_modules")
-    follow("languages-grpc.md", folder, SS_GOVERN_TELEMETRY_START="auto")
+    follow("en/guides/services/grpc.md", folder, SS_GOVERN_TELEMETRY_START="auto")

@@ -38,7 +38,11 @@ class _Reader(Reader):
 
 def test_the_tutorial_shows_the_examples_settings() -> None:
     """The settings that the reader copies are those that the next test runs."""
-    [shown] = (text for language, text in blocks("spring-access.md") if language == "properties")
+    [shown] = (
+        text
+        for language, text in blocks("en/tutorials/spring-access.md")
+        if language == "properties"
+    )
     settings = ROOT / "examples/spring-access/src/main/resources/application.properties"
     assert shown in settings.read_text()
 
@@ -60,7 +64,7 @@ def test_every_command_prints_what_the_page_shows(tmp_path: Path) -> None:
         "OTEL_INSTRUMENTATION_COMMON_DEFAULT_ENABLED": "false",
         "OTEL_INSTRUMENTATION_TOMCAT_ENABLED": "true",
     }
-    _Reader(tmp_path).follow("spring-access.md", variables)
+    _Reader(tmp_path).follow("en/tutorials/spring-access.md", variables)
 
 
 @pytest.fixture(scope="module")

@@ -170,7 +170,9 @@ def test_a_restart_loses_no_call_with_only_the_right_to_register() -> None:
         # A retry would hide a call that reached a stopped instance.
         once = "{kind: call, service: clients, rules: [{retry: {attempts: 1}}]}"
         site.apply("{kind: entry, service: gateway, rules: [{forward: clients}]}", once)
-        role = token_with(site.env, "gateway", *documented_grants("gateway-operating", "gateway"))
+        role = token_with(
+            site.env, "gateway", *documented_grants("guides/gateway/operating", "gateway")
+        )
         for each in (old, new):
             each.registered()
         site.start("gateway", "--port", port := free_port(), "--token", role).says("serves")

@@ -179,7 +179,7 @@ def test_a_client_with_the_documented_role_and_key(original: str) -> None:
             *("--access-admin-token-hash", f"{admin.id}:{admin.hash.hex()}"),
         )
         site.run("access tokens create --role admin")
-        page = (ROOT / "docs/spring-config.md").read_text()
+        page = (ROOT / "docs/en/migrate/spring-config.md").read_text()
         for command in re.findall("^ss-govern (access .*)", page, re.MULTILINE):
             token = run_forked(*shlex.split(command), env=site.env).stdout.strip()
         (file := site.path / "orders.yml").write_text(f"shop.title: '{{cipher}}{cipher}'")

@@ -1,4 +1,4 @@
-"""The steps of docs/upgrading.md, on a serving cluster of the release that introduced format 7."""
+"""The steps of the upgrade guide, on a serving cluster of the release that introduced format 7."""
 
 from __future__ import annotations
 

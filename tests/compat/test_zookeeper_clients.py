@@ -144,10 +144,10 @@ def test_dubbo_finds_applications_and_obeys_a_rule(site: Site) -> None:
 
 
 def test_dubbo_works_with_the_role_of_a_team(site: Site) -> None:
-    """The role of docs/zookeeper.md covers interfaces, applications, remote metadata and rules."""
+    """The manual's role covers interfaces, applications, remote metadata and rules."""
     admin = {**os.environ, "SS_GOVERN_SERVER": ",".join(site.cluster.addresses)}
     admin["SS_GOVERN_TOKEN"] = token_with(admin, "admin")
-    grants = documented_grants("zookeeper", "shop-dubbo", **{"com.shop.": "Echo"})
+    grants = documented_grants("migrate/zookeeper", "shop-dubbo", **{"com.shop.": "Echo"})
     url = ZOOKEEPER.replace("//", f"//any:{token_with(admin, 'shop-dubbo', *grants)}@")
     remote = "-Ddubbo.application.metadata-type=remote"
     only = "-Ddubbo.application.service-discovery.migration=FORCE_APPLICATION"

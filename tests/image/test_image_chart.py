@@ -1,4 +1,4 @@
-"""The image runs the chart's pods through the steps of docs/kubernetes.md."""
+"""The image runs the chart's pods through the steps of docs/en/operate/kubernetes.md."""
 
 from __future__ import annotations
 

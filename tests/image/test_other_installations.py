@@ -16,7 +16,9 @@ pytestmark = pytest.mark.timeout(900)
 @pytest.mark.parametrize("word", ["pipx install", "uv tool install", " wheels '"])
 def test_a_way_to_install(word: str, tmp_path: Path) -> None:
     """The installed command could start a node. Wheels are installed without a network."""
-    lines = [e for e in (ROOT / "docs/production.md").read_text().splitlines() if word in e]
+    lines = [
+        e for e in (ROOT / "docs/en/operate/production.md").read_text().splitlines() if word in e
+    ]
     steps = "\n".join(lines).replace("https://HOST/PATH", f"file://{tmp_path}/clone")
     script = f"""
         git clone -q --no-tags --single-branch {ROOT} clone

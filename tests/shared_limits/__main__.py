@@ -1,4 +1,4 @@
-"""Print the table of docs/shared-limits.md: `PYTHONPATH=tests python -m shared_limits`."""
+"""Print the manual's table: `PYTHONPATH=tests python -m shared_limits`."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def documented(word: str) -> str:
     """Return the manual's line that has a word. Both languages must agree on it."""
     found = {
         line
-        for page in ("kubernetes.md", "kubernetes.zh-CN.md")
+        for page in ("en/operate/kubernetes.md", "zh/operate/kubernetes.md")
         for block in (ROOT / "docs" / page).read_text("utf-8").split("```")[1::2]
         for line in block.replace("\\\n", "").splitlines()
         if word in line

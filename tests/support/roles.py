@@ -16,7 +16,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 def documented_grants(page: str, role: str, **renamed: str) -> list[str]:
     """Return the grants of a page's last `access roles set ROLE`, with some words replaced."""
     found = []
-    for name in (f"{page}.md", f"{page}.zh-CN.md"):
+    for name in (f"en/{page}.md", f"zh/{page}.md"):
         text = (DOCS / name).read_text("utf-8").replace("\\\n", "")
         words = shlex.split(re.findall(rf"access roles set {role} (.*)", text)[-1], comments=True)
         found.append(words[1::2])

@@ -18,7 +18,7 @@ from pathlib import Path
 from support.ports import free_port
 from support.waiting import wait_until
 
-TUTORIALS = Path(__file__).parents[2] / "docs/tutorials"
+DOCS = Path(__file__).parents[2] / "docs"
 _PORT = re.compile(r"\b(742[01]|7430|800[012]|8080|1?8848)\b")
 _REPEATED = ("curl", "ss-govern get", "ss-govern telemetry", "ss-govern migrate")
 """Commands that change nothing, which a reader repeats until a program has started."""
@@ -26,7 +26,7 @@ _REPEATED = ("curl", "ss-govern get", "ss-govern telemetry", "ss-govern migrate"
 
 def blocks(page: str) -> list[tuple[str, str]]:
     """Return the language and the text of each block of code."""
-    text = (TUTORIALS / page).read_text("utf-8")
+    text = (DOCS / page).read_text("utf-8")
     return re.findall(r"^```(\w*)\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains the steps around these values.
+# docs/en/operate/kubernetes.md explains the steps around these values.
 
 # The name of the objects. Default: the release's name.
 fullnameOverride: ""

@@ -129,11 +129,11 @@ _CAUSES = {
         (
             "one node was started with another cluster's data. Start it with its own data"
             " directory. If that directory is lost, the node needs an empty one and a new"
-            " id: see docs/cluster.md, Replace a dead node."
+            " id: see docs/en/operate/cluster.md, Replace a dead node."
         ),
         (
             "让持有其他集群数据的节点改用它自己的数据目录启动。如果该目录已丢失，"
-            "则需要空目录和新的 id：见 docs/cluster.zh-CN.md 的“替换故障节点”。"
+            "则需要空目录和新的 id：见 docs/zh/operate/cluster.md 的“替换故障节点”。"
         ),
     ),
 }

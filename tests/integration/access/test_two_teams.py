@@ -1,4 +1,4 @@
-"""Two teams with the role of docs/security.md share three nodes, all ports and a gateway."""
+"""Two teams with the manual's role share three nodes, all ports and a gateway."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ class Team:
     def __init__(self, name: str, company: Company, stack: ExitStack) -> None:
         self.name, self.web, self.host = name, f"{name}-web", f"{name}.example"
         self.company = company
-        self.token = company.token(name, *documented_grants("security", "shop", shop=name))
+        self.token = company.token(
+            name, *documented_grants("operate/access-control", "shop", shop=name)
+        )
         self.env = {**company.site.env, "SS_GOVERN_TOKEN": self.token}
         self.sdk = stack.enter_context(company.connect(self.token))
         self.callee = HttpCallee(self.web, 200)
@@ -97,7 +99,7 @@ class Company:
         token_with(site.env, "admin")
         self.teams = {name: Team(name, self, stack) for name in ("shop", "pay")}
         self.gateway = free_port()
-        token = self.token("gateway", *documented_grants("gateway-operating", "gateway"))
+        token = self.token("gateway", *documented_grants("guides/gateway/operating", "gateway"))
         site.start("gateway", "--port", self.gateway, "--concurrency", 1, "--token", token)
         wait_until(lambda: get(self.gateway)[0] == 404)
 
@@ -293,7 +295,7 @@ def rules(team: Team, other: Team) -> None:
     assert other.web in team.run("rules apply -", switch % (team.web, other.web), code=1)
     assert other.web in team.run("rules apply -", switch % (other.web, team.web), code=1)
     item = f"@ssg-all/ssg-rules.lane.{team.name}.yaml"
-    grants = documented_grants("security", "shop", shop=team.name)
+    grants = documented_grants("operate/access-control", "shop", shop=team.name)
     token = team.company.token(f"{team.name}-lane", *grants, f"default */{item} config-publish")
     lane = f"{{kind: lane, name: {team.name}, enter: [{{at: %s, share: 1%%}}]}}"
     with team.company.connect(token) as registry:
@@ -382,8 +384,8 @@ def nacos(team: Team, other: Team) -> None:
 
 
 def zookeeper(team: Team, other: Team) -> None:
-    """Dubbo's providers, applications and mappings, with the role of docs/zookeeper.md."""
-    grants = documented_grants("zookeeper", "shop-dubbo", shop=team.name)
+    """Dubbo's providers, applications and mappings, with the manual's role."""
+    grants = documented_grants("migrate/zookeeper", "shop-dubbo", shop=team.name)
     auth = [("digest", f"any:{team.company.token(f'{team.name}-dubbo', *grants)}")]
     client = KazooClient(f"127.0.0.1:{team.company.ports['zookeeper']}", 30, auth_data=auth)
 

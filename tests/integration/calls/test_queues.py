@@ -20,7 +20,7 @@ from ssgovern.blocking import Registry
 from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, CallerIdentity
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
-PAGE = (Path(__file__).parents[3] / "docs" / "queues.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "en/guides/traffic/queues.md").read_text()
 TASKS = """
 import os, threading
 from kombu.transport.filesystem import Channel

@@ -1,4 +1,4 @@
-"""Each row of the table in docs/programs.md, with the real server and a real framework."""
+"""Each row of the manual's table of servers, with the real server and a real framework."""
 
 from __future__ import annotations
 

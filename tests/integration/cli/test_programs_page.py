@@ -1,4 +1,4 @@
-"""The examples in docs/programs.md work as written."""
+"""The examples in docs/en/guides/services/python-servers.md work as written."""
 
 from __future__ import annotations
 
@@ -30,7 +30,11 @@ def blocks(page: str) -> list[tuple[str, str]]:
 
 
 def block(kind: str, holds: str) -> str:
-    [found] = [text for each, text in blocks("programs.md") if each == kind and holds in text]
+    [found] = [
+        text
+        for each, text in blocks("en/guides/services/python-servers.md")
+        if each == kind and holds in text
+    ]
     return found
 
 
@@ -72,7 +76,9 @@ def takes_calls(node: NodeProcess, port: int) -> bool:
 
 def test_both_languages_show_the_same() -> None:
     """Both translations have the same code blocks, so only one needs to be run."""
-    assert blocks("programs.md") == blocks("programs.zh-CN.md")
+    assert blocks("en/guides/services/python-servers.md") == blocks(
+        "zh/guides/services/python-servers.md"
+    )
 
 
 APP = block("python", "asgi.govern") + '\napp.add_api_route("/healthz", pay)\n'

@@ -1,4 +1,4 @@
-"""The examples in docs/configuration.md work as written."""
+"""The examples in docs/en/guides/configuration/publishing.md work as written."""
 
 from __future__ import annotations
 
@@ -23,7 +23,13 @@ def blocks(page: str) -> list[str]:
 
 def test_both_languages_show_the_same() -> None:
     """Both translations have the same code blocks, apart from comments."""
-    pages = [blocks(page) for page in ("configuration.md", "configuration.zh-CN.md")]
+    pages = [
+        blocks(page)
+        for page in (
+            "en/guides/configuration/publishing.md",
+            "zh/guides/configuration/publishing.md",
+        )
+    ]
     bare = [[re.sub(r" +# .*", "", block) for block in page] for page in pages]
     assert bare[0] == bare[1]
 
@@ -31,7 +37,7 @@ def test_both_languages_show_the_same() -> None:
 @pytest.mark.stage("smoke")
 def test_a_running_program_receives_an_edit(tmp_path: Path) -> None:
     """A program reads a published file as a typed value and receives later edits."""
-    commands, program, *_ = blocks("configuration.md")
+    commands, program, *_ = blocks("en/guides/configuration/publishing.md")
     (tmp_path / "app.py").write_text(program)
     node = NodeProcess(tmp_path / "node")
     node.start()

@@ -1,4 +1,4 @@
-"""The commands of docs/gateway.md, and consumers under access control."""
+"""The commands of docs/en/guides/gateway/routes.md, and consumers under access control."""
 
 from __future__ import annotations
 
@@ -15,21 +15,26 @@ from support.forked import run_forked
 from support.ports import free_port
 from support.processes import NodeProcess
 from support.proxies import get, running_site
-from support.tutorials import blocks
+from support.tutorials import DOCS, blocks
 from support.waiting import wait_until
 
 import ssgovern.blocking
 
-DOCS = Path(__file__).parents[3] / "docs"
-_PAGES = re.compile(r"(gateway|languages)[a-z-]*\.md")
-
-
-@pytest.mark.parametrize(
-    "page", sorted(e.name for e in DOCS.glob("*.md") if _PAGES.fullmatch(e.name))
+_PAGES = (
+    *sorted(f"guides/gateway/{each.stem}" for each in DOCS.glob("en/guides/gateway/*.md")),
+    *(
+        "guides/services/any-language",
+        "guides/services/grpc",
+        "reference/gateway",
+        "reference/proxy",
+    ),
 )
+
+
+@pytest.mark.parametrize("page", _PAGES)
 def test_both_languages_show_the_same_code(page: str) -> None:
     """The English pages are followed step by step in tests/compat."""
-    twins = [blocks(f"../{name}") for name in (page, page.replace(".md", ".zh-CN.md"))]
+    twins = [blocks(f"{language}/{page}.md") for language in ("en", "zh")]
     english, chinese = ([re.sub(r" +# .*", "", text) for _, text in each] for each in twins)
     assert english == chinese
 
@@ -41,7 +46,9 @@ def test_the_first_example_exposes_a_service_with_tls_a_key_and_a_canary() -> No
     with running_site() as site, ssgovern.blocking.connect(site.node.address) as registry:
         for each in callees:
             registry.register("orders", host="127.0.0.1", port=each.port, version=each.name)
-        rules = next(text for language, text in blocks("../gateway.md") if language == "yaml")
+        rules = next(
+            text for language, text in blocks("en/guides/gateway/routes.md") if language == "yaml"
+        )
         (site.path / "shop.yaml").write_text(rules)
         tls, port = site.path / "tls", free_port()
         site.run(f"tls init --out {tls}")

@@ -66,7 +66,7 @@ class Shop(NamedTuple):
 
     def start_gateway(self) -> Any:
         token = token_with(
-            self.site.env, "gateway", *documented_grants("gateway-operating", "gateway")
+            self.site.env, "gateway", *documented_grants("guides/gateway/operating", "gateway")
         )
         options = "--port", self.port, "--concurrency", 1, "--token", token
         return self.site.start("gateway", *options).says("serves")

@@ -21,7 +21,7 @@ from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
-MANUAL = Path(__file__).parents[3] / "docs" / "proxy.md"
+MANUAL = Path(__file__).parents[3] / "docs" / "en/operate/reverse-proxy.md"
 PASSWORD = "a good long password"
 CONSOLE = "console.example"
 

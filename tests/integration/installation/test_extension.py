@@ -1,4 +1,4 @@
-"""A third-party package adds a full capability, as described in docs/extending.md."""
+"""A third-party package adds a full capability, as described in docs/en/operate/extensions.md."""
 
 from __future__ import annotations
 

@@ -137,7 +137,13 @@ def test_a_release_has_all_its_files(released: Released) -> None:
 
 
 @pytest.mark.parametrize(
-    "path", ["java/pom.xml", "examples/spring/pom.xml", "docs/spring.md", "docs/spring.zh-CN.md"]
+    "path",
+    [
+        "java/pom.xml",
+        "examples/spring/pom.xml",
+        "docs/en/guides/services/spring.md",
+        "docs/zh/guides/services/spring.md",
+    ],
 )
 def test_the_spring_starter_has_the_version_of_the_release(path: str) -> None:
     """Users copy the dependency from these files."""

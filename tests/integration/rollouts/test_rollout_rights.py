@@ -1,4 +1,4 @@
-"""Rollouts with the least rights that docs/rollouts.md names, beside another team."""
+"""Rollouts with the least rights that their guide names, beside another team."""
 
 from __future__ import annotations
 

@@ -283,7 +283,7 @@ def test_a_candidate_that_lost_its_votes_must_be_added_again(
 def test_the_procedures_end_with_three_copies_of_every_write(
     three: Cluster, tmp_path: Path
 ) -> None:
-    """docs/backup.md in its order: a lost majority, then no candidate left, then the restore."""
+    """The manual's order: a lost majority, then no candidate left, then the restore."""
     load = Load()
 
     async def operate(cluster: Cluster, *arguments: object) -> None:

@@ -1,4 +1,4 @@
-"""The examples of docs/transactions.md work as written."""
+"""The examples of docs/en/guides/transactions/python.md work as written."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def blocks(page: str) -> list[str]:
 
 
 def test_both_languages_show_the_same() -> None:
-    for page in ("transactions", "transactions-reference"):
-        assert blocks(f"{page}.md") == blocks(f"{page}.zh-CN.md")
+    for page in ("guides/transactions/python", "reference/transactions"):
+        assert blocks(f"en/{page}.md") == blocks(f"zh/{page}.md")
 
 
 @pytest.mark.stage("smoke")
 def test_the_examples(tmp_path: Path) -> None:
     """The commands print what the page shows, and a saga survives both programs."""
-    shown = blocks("transactions.md")
+    shown = blocks("en/guides/transactions/python.md")
     for block in shown:
         if named := re.match(r"# (\w+\.py)\n", block):
             (tmp_path / named[1]).write_text(block)

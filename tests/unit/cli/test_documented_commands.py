@@ -14,7 +14,7 @@ from ssgovern.cli.app import LazyGroup
 ROOT = Path(__file__).parents[3]
 DOCUMENTS = [
     path
-    for folder in (".", "docs", "docs/[rt]*", "deploy", "deploy/*", "examples", "examples/three-*")
+    for folder in (".", "docs/[ez]*/**", "deploy", "deploy/*", "examples", "examples/three-*")
     for path in sorted(ROOT.glob(f"{folder}/*"))
     if path.suffix in (".md", ".toml", ".service", ".yaml")
 ]

@@ -224,7 +224,7 @@ def _refusal(method: str, path: str, answer: httpx.Response, body: bytes) -> Old
     if status == 429 or status >= 500:
         return KubeBusyError(message, answer.headers.get("retry-after", ""))
     if status in (401, 403):
-        message += "; docs/kubernetes.md lists the rights that this needs"
+        message += "; docs/en/operate/kubernetes.md lists the rights that this needs"
     elif status == 404 and method == "GET" and "networking.istio.io" in path:
         message += "; --istio needs Istio 1.22 or newer"
     # A 404 to a POST means that the namespace is missing.

@@ -83,7 +83,7 @@ def check_notices(visit: DoctorVisit) -> Iterator[Finding]:
         problem = "nobody is notified when a node fails"
         remedy = (
             'add a receiver with notices = ["cluster"] to the telemetry.receivers_file of'
-            " every candidate: see docs/alarms.md."
+            " every candidate: see docs/en/guides/monitoring/alarms.md."
         )
         yield Finding("notices", "advice", problem, remedy)
 
@@ -204,5 +204,8 @@ async def _of_alarms(registry: Registry) -> AsyncIterator[Finding]:
         yield Finding("alarms", "warning", problem, see, "; ".join(alarms.problems))
     elif alarms.rules and not alarms.receivers:
         problem = f"alarms in {registry.namespace} are sent to nobody"
-        remedy = "add a receiver to the collector's telemetry.receivers_file: see docs/alarms.md."
+        remedy = (
+            "add a receiver to the collector's telemetry.receivers_file:"
+            " see docs/en/guides/monitoring/alarms.md."
+        )
         yield Finding("alarms", "advice", problem, remedy)

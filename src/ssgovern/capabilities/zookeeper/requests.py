@@ -61,7 +61,7 @@ def _unsupported(what: str) -> RequestRefusedError:
     return RequestRefusedError(
         Code.UNIMPLEMENTED,
         f"{what}. This port is a registry and a configuration centre: keep a ZooKeeper for locks, "
-        "elections, queues, Kafka and HBase (docs/zookeeper.md)",
+        "elections, queues, Kafka and HBase (docs/en/migrate/zookeeper.md)",
     )
 
 

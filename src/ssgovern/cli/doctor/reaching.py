@@ -210,7 +210,7 @@ def check_reached(
                     "clients of that node see different data. If the address is wrong,"
                     " correct it. Otherwise give that node this cluster's [cluster] section,"
                     " and move its data_dir aside. If its id was used in this cluster before,"
-                    " it needs a new id: see docs/cluster.md, Replace a dead node."
+                    " it needs a new id: see docs/en/operate/cluster.md, Replace a dead node."
                 ),
                 f"its cluster id is {each.cluster_id.hex() or 'not set'}",
                 tuple(nodes),

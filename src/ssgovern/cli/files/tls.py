@@ -32,8 +32,9 @@ Examples:
   ss-govern services --tls-ca tls/ca.pem
 \b
 Anyone who can read DIR can impersonate any node. For production, use `ss-govern cluster init`
-or your own CA (docs/tls.md lists the requirements). If DIR has a CA, such as the folder `operator`
-of `cluster init`, that CA issues the certificates; there they are named after their first host.
+or your own CA (docs/en/operate/tls.md lists the requirements). If DIR has a CA, such as the
+folder `operator` of `cluster init`, that CA issues the certificates; there they are named
+after their first host.
 """
 
 

@@ -99,7 +99,7 @@ def test_setting_a_switch_keeps_the_text(before: str, after: str) -> None:
     assert text.endswith(after)
 
 
-@pytest.mark.parametrize("page", ["rules.md", "rules.zh-CN.md"])
+@pytest.mark.parametrize("page", ["en/guides/traffic/rules.md", "zh/guides/traffic/rules.md"])
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_the_documented_examples_are_valid(page: str, encoding: str, tmp_path: Path) -> None:
     """Every kind is documented by a valid example, however Windows saves the file."""

@@ -222,8 +222,11 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "connect_other": ("Any other program", "其他任何程序"),
     "connect_http": ("or over HTTP:", "或者通过 HTTP："),
     "connect_local": (
-        "Only this machine can reach {addresses}. To open a port, see docs/production.md.",
-        "只有本机能访问 {addresses}。开放端口的方法见 docs/production.zh-CN.md。",
+        (
+            "Only this machine can reach {addresses}."
+            " To open a port, see docs/en/operate/production.md."
+        ),
+        "只有本机能访问 {addresses}。开放端口的方法见 docs/zh/operate/production.md。",
     ),
     "connect_token": (
         "Programs need a token, which an admin makes under Access: put it in place of TOKEN.",

@@ -42,7 +42,7 @@ _HELP = """\b
 Examples:
   ss-govern gateway --port 8080
   ss-govern gateway --host 0.0.0.0 --port 80 --tls-port 443 --certificates /etc/certificates
-Nothing is exposed until a rule of kind `entry` says so: see docs/gateway.md.
+Nothing is exposed until a rule of kind `entry` says so: see docs/en/guides/gateway/routes.md.
 \b
 Envoy is restarted if it ends. It goes on serving if this command is killed, and the same command
 then takes it over. Under systemd, Envoy is killed with the command, and both are started again.
@@ -285,6 +285,7 @@ def _credentials(
     credentials = CredentialWatcher(certificates, on_change, directory.key_sets)
     if certificates is not None and not credentials.current.certificates:
         raise ConfigError(
-            f"{certificates} holds no certificate with its key: see docs/gateway-operating.md"
+            f"{certificates} holds no certificate with its key:"
+            " see docs/en/guides/gateway/operating.md"
         )
     return credentials

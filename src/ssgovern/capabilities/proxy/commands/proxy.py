@@ -25,7 +25,8 @@ Examples:
   ss-govern proxy --service web
   ss-govern proxy --service web --port 8080 --check /healthz --proxy-port 18080
 Give the program http_proxy=http://127.0.0.1:15001, and it calls services as http://orders/.
-With --port, the program is also registered while it answers. See docs/languages.md.
+With --port, the program is also registered while it answers.
+See docs/en/guides/services/any-language.md.
 """
 
 

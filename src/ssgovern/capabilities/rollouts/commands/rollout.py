@@ -44,7 +44,7 @@ Examples:
 
 Start the rollout first. Then start the new instances, which must register with the version that
 --to names. At each step, the cluster compares the errors and the latency of both versions. This
-needs a telemetry collector. The guide is docs/rollouts.md.
+needs a telemetry collector. The guide is docs/en/guides/traffic/rollouts.md.
 """
 
 

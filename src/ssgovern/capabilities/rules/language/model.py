@@ -1,7 +1,7 @@
 """Rules as immutable, hashable values.
 
 Durations are in seconds, and shares are fractions from 0 to 1. These classes do not validate their
-values; `grammar.py` does that. docs/rules.md describes every field.
+values; `grammar.py` does that. docs/en/guides/traffic/rules.md describes every field.
 """
 
 from __future__ import annotations

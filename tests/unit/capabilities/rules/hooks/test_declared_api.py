@@ -193,7 +193,9 @@ for use in "ssgovern.httpx ssgovern.httpx2 ssgovern.aiohttp ssgovern.requests ss
     )
 
 
-@pytest.mark.parametrize("page", ["calls.md", "calls.zh-CN.md"])
+@pytest.mark.parametrize(
+    "page", ["en/guides/services/python-calls.md", "zh/guides/services/python-calls.md"]
+)
 def test_the_manuals_example_works(page: str) -> None:
     """The declared client in the manual can be defined and called as written."""
     text = (Path(__file__).parents[5] / "docs" / page).read_text("utf-8")
