@@ -153,7 +153,7 @@ def _judged(
         # Calls may be missing from an interval for other reasons than the new version.
         is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms)
         may_get_none = rollout.is_alone or rollout.may_keep_browsers
-        is_unasked = may_get_none and not interval.new.count("waiting")
+        is_unasked = may_get_none and not (interval.new.count("waiting") or rollout.stuck)
         if is_unasked or not (is_whole and is_complete):
             excused.append("silent")
         given = _circumstances(rollout)

@@ -339,8 +339,12 @@ def test_health_checks_do_not_break_a_silence() -> None:
     assert run.rollout.events[-2].sign == "silent"
 
 
-def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped() -> None:
+@pytest.mark.parametrize("is_proxied", [False, True])
+def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped(
+    is_proxied: bool,
+) -> None:
     run = Run(sticky="ip")
+    run.rollout.is_proxied = is_proxied
     run.wait(40, Calls())
     assert run.wait(50, showing(0, waiting=4), Calls()) == ("withdrawn", 0)
     assert run.wait(300, Calls(), Calls()) == ("rolled-back", 0), "the callers are still stuck"
