@@ -263,3 +263,9 @@ def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(doors: Doors) -> N
     assert [e.code for e in publish("a: 1", group="DEFAULT_GROUP").warnings] == ["nacos-group"]
     meant = rule("entry", "g4", "forward: 'https://api.example.com', note: cookies-leave")
     assert doors.items.review(meant.item(), meant.texts[-1]) == ()
+
+
+def test_the_namespace_that_nacos_clients_do_not_read(doors: Doors) -> None:
+    (file := doors.folder / "a.txt").write_text("1")
+    doors.namespace = "public"
+    assert in_json(doors.run("config", "publish", file)) == {("a.txt", "nacos-namespace")}

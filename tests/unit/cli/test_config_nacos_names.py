@@ -6,20 +6,16 @@ import pytest
 from support.config_commands import Command, with_commands
 
 import ssgovern
-from ssgovern.capabilities.configuration.commands.output import print_published
-from ssgovern.cli.options import Target
 
 
 def test_nacos_names_cause_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     """They name other places than those that Nacos clients read."""
 
     async def body(command: Command, configuration: ssgovern.Configuration) -> None:
-        version = await configuration.publish("a", "1")
+        await configuration.publish("a", "1")
         await command("followers", "a")
         assert "Nacos" not in capsys.readouterr().err
         await command("followers", "a", "-g", "DEFAULT_GROUP")
         assert "read DEFAULT_GROUP from the group default" in capsys.readouterr().err
-        print_published(Target("", "public", None, 5.0, False, False), "a", version, None)
-        assert "read public from the namespace default" in capsys.readouterr().err
 
     with_commands(body)

@@ -41,7 +41,11 @@ PAIRS: list[tuple[Any, Any, set[str]]] = [
     (ssgovern.Config, Config, {"open"}),
     (ssgovern.ConfigLayers, ConfigLayers, {"open"}),
     (ssgovern.ConfigPrefix, ConfigPrefix, {"open"}),
-    (ssgovern.Configuration, Configuration, {"publish_version", "release_versions"}),
+    (
+        ssgovern.Configuration,
+        Configuration,
+        {"publish_version", "release_versions", "review_versions"},
+    ),
 ]
 
 

@@ -183,6 +183,20 @@ PARTS: dict[str, Message] = {
         item=KEY,
         version=pb.ConfigVersion(keep=pb.ConfigKeep(type=True, description=True, labels=True)),
     ),
+    "config-publish-request-as-text": pb.PublishConfigRequest(
+        item=KEY, version=pb.ConfigVersion(keep=pb.ConfigKeep(as_text=True))
+    ),
+    "config-publish-response-may-warn": pb.PublishConfigResponse(may_warn=True),
+    "config-review-request": pb.ReviewConfigRequest(
+        namespace="shop",
+        items=[
+            pb.ReviewedItem(group="default", name="a.yaml", version=pb.ConfigVersion(version=2))
+        ],
+        patience_ms=2_000,
+    ),
+    "config-review-response": pb.ReviewConfigResponse(
+        warnings=[pb.ConfigWarning(code="trial-dropped", message="a trial ends", item="a.yaml")]
+    ),
     "config-publish-request-forwarded": pb.PublishConfigRequest(
         item=KEY, version=pb.ConfigVersion(credential="user:ann")
     ),
