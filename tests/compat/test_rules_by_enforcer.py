@@ -98,9 +98,9 @@ class Run:
         self, trial: Trial, ports: dict[str, int], has_zones: bool, name: str
     ) -> None:
         service, zone = trial.service, ("far" if name == "b" else "near") if has_zones else ""
-        register = partial(
-            self.store.registry.register, host="127.0.0.1", port=ports[name], zone=zone
-        )
+        # Dubbo's tag router fails on loopback addresses, so it gets the network namespace's own.
+        host = "10.99.0.1" if self.enforcer.title == "Dubbo" else "127.0.0.1"
+        register = partial(self.store.registry.register, host=host, port=ports[name], zone=zone)
         await register(service, version=name, metadata={"of": service})
         trial.instances.append(name)
         if self.enforcer.title == "Dubbo":
