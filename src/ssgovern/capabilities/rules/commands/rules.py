@@ -37,7 +37,7 @@ from ssgovern.capabilities.rules.enforcers.reports import gaps_in
 from ssgovern.capabilities.rules.explaining import Explanation, explain, request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry, explain_forwarding
 from ssgovern.capabilities.rules.importers.conversion import convert
-from ssgovern.capabilities.rules.java.checking import java_notes, left_out
+from ssgovern.capabilities.rules.java.checking import java_notes, java_summary, left_out
 from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
 from ssgovern.capabilities.rules.language.request import PlainRequest
@@ -146,8 +146,8 @@ def check(
         for note in notes[name.title]:
             click.echo(f"  note: {visible(note)}")
     if java:
-        reasons = "\n".join(visible(str(each)) for each in unshown)
-        click.echo(reasons or "Sentinel and Dubbo can express every rule.")
+        for line in map(str, unshown) if unshown else java_summary(documents):
+            click.echo(visible(line))
         for each in resources:
             click.echo(f"note: {visible(each)}")
     elif unshown:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -69,6 +69,16 @@ def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
                     for gap in enforcer.gaps_in(rule):
                         notes[f"{rule.id}: {name} cannot obey {gap}"] = None
     return list(notes)
+
+
+def java_summary(documents: Sequence[RuleDocument]) -> Iterator[str]:
+    """Say what each library makes of documents of which `left_out` names no rule."""
+    for library in (SENTINEL, DUBBO):
+        rules = (rule for e in documents if e.kind in library.obeys for rule in e.rules)
+        if ignored := {each.kind for each in documents} - {*library.obeys}:
+            yield f"{library.title} ignores rules of the kind {', '.join(sorted(ignored))}."
+        elif not any(map(library.gaps_in, rules)):
+            yield f"{library.title} can express every rule."
 
 
 def _places(service: str, alone: RuleSet) -> Iterator[str]:

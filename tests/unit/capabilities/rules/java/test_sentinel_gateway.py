@@ -13,7 +13,7 @@ from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.importers import sentinel
 from ssgovern.capabilities.rules.importers.conversion import Converted, convert
 from ssgovern.capabilities.rules.java import gateway
-from ssgovern.capabilities.rules.java.checking import java_notes, left_out
+from ssgovern.capabilities.rules.java.checking import java_notes, java_summary, left_out
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.capabilities.rules.language.matching import compile_patterns
 from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
@@ -135,3 +135,11 @@ def test_a_rule_without_its_api_group_is_left_out() -> None:
     found, documents = imported({"resource": "orders", "resourceMode": 1, "count": 1})
     assert not documents
     assert any("pass its file too" in each for each in found.notes)
+
+
+def test_the_summary_claims_no_rule_that_a_library_ignores() -> None:
+    assert [*java_summary([document("a", "{match: {path: /a}, rate: 5/s}")])] == [
+        "Sentinel can express every rule.",
+        "Dubbo ignores rules of the kind limit.",
+    ]
+    assert not [*java_summary([document("a", "{name: b, fallback: c}", "switch")])]
