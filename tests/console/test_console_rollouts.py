@@ -237,7 +237,7 @@ def test_the_editor_starts_a_rollout_that_names_the_other_readers(
             registry = stack.enter_context(company.connect("admin", namespace="test"))
             registry.configuration.publish("shop.json", "{}")
             registry.register(name, host="127.0.0.1", port=1)
-            stack.enter_context(registry.config("shop.json"))
+            stack.callback(registry.config("shop.json").close)
         page = stack.enter_context(browser.new_context(extra_http_headers=headers)).new_page()
         page.goto(f"{company.url}/config/edit?ns=test&item=shop.json")
         page.evaluate("document.querySelector('[name=description]').value = 'new'")

@@ -225,7 +225,7 @@ async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: s
     asked = bodies.parsed(bodies.RolloutAsk, {"config": item})
     registry = await site.backend.cluster_client.registry(key.namespace)
     if sum(each.available for each in await registry.get(key.service, group=key.group)) == 1:
-        asked.steps = [ALL]
+        asked = asked.model_copy(update={"steps": [ALL]})
     return _told(call, await operations_for(site, call.scope).start(key, asked))
 
 
