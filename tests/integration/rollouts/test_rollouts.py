@@ -131,6 +131,12 @@ class Shop:
                     return response.json()
         return {}
 
+    def page(self, path: str) -> str:
+        for port in self._ports:
+            with suppress(httpx.TransportError):
+                return self.http.get(f"http://127.0.0.1:{port}/{path}").text
+        return ""
+
     def rollout(self, service: str) -> Any:
         return self.get(f"namespaces/default/services/default/{service}/rollout")
 
@@ -330,6 +336,8 @@ def test_a_bad_version_is_rolled_back(shop: Shop, service: str, reason: str) -> 
     assert f"v2 {reason}" in shop.run("changes", service)
     assert "--enable" not in shop.run("changes", service, "--json")
     until(lambda: f"{service}: rollout 1 to v2, rolled back".encode() in shop.told())
+    # Both charts have it in their legend.
+    until(lambda: shop.page(f"rollouts/default/default/{service}").count('title="baseline"') == 2)
 
 
 @pytest.mark.parametrize(

@@ -157,7 +157,7 @@ def _labels(marks: Sequence[tuple[float, ChartMark]]) -> list[MarkLabel]:
     return [
         MarkLabel(
             marks[each[0]][0],
-            marks[each[-1]][1].label
+            marks[each[0]][1].label
             or "–".join(str(index + 1) for index in sorted({each[0], each[-1]})),
             "\n".join(marks[index][1].text for index in each),
         )
