@@ -140,7 +140,9 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         [state] = [e for e in get("telemetry/status")["collectors"] if e["id"] == first]
         [victim] = [e for e in collectors if state["http_address"].endswith(f":{e.port}")]
         victim.kill()
-        [warning] = publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")["warnings"]
+        answer = publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")
+        assert [each["code"] for each in answer["review"]] == ["no-down-alarm", "unknown-receiver"]
+        warning = answer["warnings"][1]
         assert "'nobody', which is no receiver" in warning
         proposal = publish(SWITCHES, "bank")["proposal"]
         wait(lambda: len(history()) == 7)
