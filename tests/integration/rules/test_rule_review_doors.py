@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Iterator
 from contextlib import closing
@@ -17,6 +18,7 @@ from support.forked import run_forked
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.processes import NodeProcess
+from support.roles import token_with
 from support.waiting import wait_until
 
 import ssgovern
@@ -269,3 +271,26 @@ def test_the_namespace_that_nacos_clients_do_not_read(doors: Doors) -> None:
     (file := doors.folder / "a.txt").write_text("1")
     doors.namespace = "public"
     assert in_json(doors.run("config", "publish", file)) == {("a.txt", "nacos-namespace")}
+
+
+def test_a_warning_shows_only_what_its_reader_may_read(tmp_path: Path) -> None:
+    made = run_forked("access", "init", "-d", str(tmp_path / "data"), "--json")
+    token, node = json.loads(made.stdout)["token"], NodeProcess(tmp_path / "data")
+    admin = {**os.environ, "SS_GOVERN_SERVER": node.address, "SS_GOVERN_TOKEN": token}
+
+    def said(token: str) -> str:
+        text = MISTAKES["unknown-service"].texts[-1]
+        words = "rules", "apply", "-", "--dry-run", "--token", token
+        done = run_forked(*words, env=admin, typed=text)
+        assert done.returncode == 0, done.stderr
+        return done.stdout + done.stderr
+
+    node.start()
+    try:
+        with ssgovern.blocking.connect(node.address, token=token, timeout=60) as registry:
+            registry.register("orders", host="127.0.0.1", port=1)
+            grants = "default default/ordres read", "default default/@ordres/* config-publish"
+            assert "orders" in said(token)
+            assert "orders" not in said(token_with(admin, "team", *grants))
+    finally:
+        node.kill()
