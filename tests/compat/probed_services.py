@@ -75,14 +75,14 @@ class Trial:
             await asyncio.sleep(0.05)
         return await asyncio.gather(*calls)
 
-    async def longest_pause(self, seconds: int) -> float:
+    async def longest_pause(self, seconds: int, instances: str = "ab") -> float:
         """Return the longest time in which an instance got none of the calls; 0 if it is chance."""
         first = next(self._numbers)
         await self.steadily(seconds)
         last, gaps = next(self._numbers), []
         # A retry goes even to an ejected instance.
         chosen = {int(each.call): each.instance for each in reversed(self.arrivals) if each.call}
-        for instance in "ab":
+        for instance in instances:
             own = sorted(call for call, name in chosen.items() if name == instance)
             gaps += (later - each for each, later in itertools.pairwise([first, *own, last]))
         return max(gaps) / 20 if max(gaps) > 24 else 0

@@ -164,7 +164,8 @@ async def pauses(trial: Trial) -> float:
 
 async def pauses_briefly(trial: Trial) -> bool:
     trial.script = lambda instance, _count: (500 if instance == "a" else 200, 0)
-    return 0 < await trial.longest_pause(24) < 4.5
+    # `b` may wait through several pauses of a whole service, if each trial call goes to `a`.
+    return 0 < await trial.longest_pause(24, "a") < 4.5
 
 
 async def is_asked(trial: Trial) -> bool:
