@@ -38,6 +38,8 @@ _SHORT = {
 
 _WAITING = "waiting for "
 
+_NACOS_VARIABLES = ("MODE", "PREFER_HOST_MODE", "NACOS_AUTH_ENABLE", "SPRING_DATASOURCE_PLATFORM")
+"""Variables of Nacos's image, which remain in a compose file after a change of `image`."""
 _HELP = """\b
 Examples:
   ss-govern server
@@ -224,9 +226,24 @@ def _introduce_to_container(config: ServerConfig) -> None:
         describe_probe(config.http.hosts[0], config.http.port, "/healthz/live", tls.cert, tls.key)
     else:
         describe_probe(config.listen.hosts[0], config.listen.port)
+    log = logging.getLogger("ssgovern.node")
+    left_over = [name for name in _NACOS_VARIABLES if name in os.environ]
+    if config.in_container and left_over and "nacos" not in config.protocols:
+        log.warning(
+            "the Nacos port is off, and Nacos's variables (%s) have no effect. For Nacos clients,"
+            " set SS_GOVERN_NACOS_PORT=8848, and their login in SS_GOVERN_ACCESS_APP_USER and"
+            " SS_GOVERN_ACCESS_APP_PASSWORD",
+            ", ".join(left_over),
+        )
     for name, section in config.protocols.items():
+        if config.access.app_user and section.anonymous_roles:
+            log.warning(
+                "access.app_user does not close the %s port: it needs no login until you remove"
+                " %s.anonymous_roles",
+                *(name, name),
+            )
         if config.in_container and "host" not in section.model_fields_set:
-            logging.getLogger("ssgovern.node").warning(
+            log.warning(
                 "nobody outside this container can reach the %s port, because it has"
                 " anonymous_roles. To give those roles to all who reach the container, set"
                 " SS_GOVERN_%s_HOST=0.0.0.0",

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.node.access import store as access_store
+from ssgovern.node.access.first_users import check_app_user
 from ssgovern.node.access.setup import check_set_up, open_access
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership import identity
@@ -115,6 +116,7 @@ async def _check_data(config: ServerConfig) -> bool:
                 identity.check_ours(known, config.node.id, clustered=config.is_clustered)
             if known is None or not known.clustered:
                 access.replace(access_store.load(disk))
+                check_app_user(access.state, config.access)
         finally:
             await disk.close()
     if config.is_candidate:

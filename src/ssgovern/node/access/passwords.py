@@ -17,12 +17,12 @@ from ssgovern.service.access import check_password
 _THREADS = 2
 
 
-def hash_now(password: str) -> str:
+def hash_now(password: str, salt: bytes | None = None) -> str:
     """Hash a password, blocking. For callers without an event loop."""
     from argon2 import PasswordHasher
 
     check_password(password)
-    return PasswordHasher().hash(password)
+    return PasswordHasher().hash(password, salt=salt)
 
 
 def verify_now(hashed: str, password: str) -> bool:

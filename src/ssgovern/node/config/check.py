@@ -70,10 +70,29 @@ def contradictions(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFaul
         if is_clustered or _value(effective, "processes") != 1:
             problem = "only a single node creates users: run `ss-govern access users add`"
             yield fault_of("access.app_user", effective["access.app_user"], problem)
+        elif _value(effective, "access.app_user") == "admin":
+            problem = "that name is kept for the first admin: name a new user, such as apps"
+            yield fault_of("access.app_user", effective["access.app_user"], problem)
     elif _value(effective, "access.app_password"):
         problem = "set access.app_user too"
         yield fault_of("access.app_password", effective["access.app_password"], problem)
     yield from _copies(effective)
+
+
+def open_nacos_port(
+    effective: Mapping[str, SourcedValue], environ: Mapping[str, str]
+) -> Iterator[ConfigFault]:
+    """Yield the keys that let Nacos clients in without the login that the operator asks for."""
+    if _value(effective, "in_container") and environ.get("NACOS_AUTH_ENABLE", "").lower() == "true":
+        asking, keys = "NACOS_AUTH_ENABLE", ["nacos.anonymous_roles", "listen.insecure"]
+    elif _value(effective, "access.app_user"):
+        asking, keys = "access.app_user", ["nacos.anonymous_roles"]
+    else:
+        return
+    for key in keys:
+        if _value(effective, "nacos.port") and _value(effective, key):
+            problem = f"admits clients without the login of {asking}: remove one of the two"
+            yield fault_of(key, effective[key], problem)
 
 
 def _value(effective: Mapping[str, SourcedValue], name: str) -> object:

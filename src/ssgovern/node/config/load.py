@@ -16,7 +16,13 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from ssgovern.errors import ConfigError
-from ssgovern.node.config.check import ConfigFault, SourcedValue, contradictions, fault_of
+from ssgovern.node.config.check import (
+    ConfigFault,
+    SourcedValue,
+    contradictions,
+    fault_of,
+    open_nacos_port,
+)
 from ssgovern.node.config.keys import (
     ENV_PREFIX,
     HTTP_PORT,
@@ -107,6 +113,7 @@ def load_config(
         if name not in wrong
     }
     faults.extend(contradictions(effective))
+    faults.extend(open_nacos_port(effective, environ))
     if faults or config is None:
         raise ConfigFaultsError(tuple(faults))
     if config.in_container:
