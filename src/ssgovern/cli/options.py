@@ -13,7 +13,7 @@ import click
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import print_json
 from ssgovern.cli.saved_logins import saved_token, token_variable
-from ssgovern.client.connecting.credentials import read_token
+from ssgovern.client.connecting.credentials import ignored_file_warning, read_token
 from ssgovern.client.connecting.tls import Tls, TlsOption
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
@@ -150,6 +150,8 @@ def client_command(
     def wrapped(*args: P.args, **kwargs: P.kwargs) -> int:
         options: dict[str, object] = dict(kwargs)
         target = target_of(options)
+        if target.token is None and (warning := ignored_file_warning()):
+            click.echo(f"warning: {warning}.", err=True)
         code = asyncio.run(function(target, *args, **options))  # type: ignore[arg-type]
         return EXIT_OK if code is None else code
 

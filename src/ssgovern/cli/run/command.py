@@ -19,8 +19,11 @@ from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
 from ssgovern.cli.run.lifetime import announcer, first, keep_registered
 from ssgovern.cli.run.program import Program
 from ssgovern.cli.run.servers import is_wsgi_server
+from ssgovern.cli.saved_logins import token_variable
 from ssgovern.cli.services.instances import instance_options
+from ssgovern.client.connecting.credentials import token_of
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
+from ssgovern.errors import InvalidArgumentError
 
 _EXIT_NOT_EXECUTABLE = 126
 _EXIT_NOT_FOUND = 127
@@ -190,6 +193,7 @@ async def run(
     parsed = None if check is None else parse_check(check, port)
     readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
     announce = announcer(target)
+    _warn_of_inherited_token(target)
     report = ConnectionReport("the program keeps running", announce)
     place["group"] = target.group_name
     if is_wsgi_server(command):
@@ -247,3 +251,16 @@ async def run(
                     program.end()
                     await program.ended.wait()
     return program.code
+
+
+def _warn_of_inherited_token(target: Target) -> None:
+    # If the variable is unusable, the program reports that itself.
+    with suppress(InvalidArgumentError):
+        if target.token and token_of(None, b"") not in ("", target.token.strip()):
+            variable = token_variable()
+            click.echo(
+                f"warning: the program inherits {variable}, and has the rights of that token:"
+                f" --token and --token-file apply only to this command. Unset {variable}, or set it"
+                " to the program's own.",
+                err=True,
+            )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -47,6 +48,8 @@ class Credential:
         self._source = source
         self._session_id = session_id
         self._last = "" if isinstance(source, ChallengeResponder) else token_of(source, session_id)
+        if source is None and (warning := ignored_file_warning()):
+            _logger.warning("%s", warning)
 
     @property
     def token(self) -> str:
@@ -106,6 +109,24 @@ def token_of(source: str | Callable[[bytes], str] | None, session_id: bytes) -> 
     return source
 
 
+def ignored_file_warning() -> str:
+    """Return a warning if `SS_GOVERN_TOKEN` hides another token in `SS_GOVERN_TOKEN_FILE`.
+
+    The file must not win: in a container, it holds the admin's token.
+    """
+    token, file = os.environ.get(VARIABLE, "").strip(), os.environ.get(FILE_VARIABLE, "")
+    if not (token and file):
+        return ""
+    with suppress(InvalidArgumentError):
+        # Reading a pipe could block.
+        if os.path.isfile(file) and read_token(file) == token:
+            return ""
+    return (
+        f"{FILE_VARIABLE}={file} is ignored, because {VARIABLE} is set too: this process has the"
+        f" rights of that token. To use the file, unset {VARIABLE}"
+    )
+
+
 def _call_factory(make: Callable[[bytes], str], session_id: bytes) -> str:
     try:
         token: object = make(session_id)
@@ -127,6 +148,8 @@ def read_token(file: str) -> str:
         text = decode_text(Path(file).read_bytes()).strip()
     except (OSError, UnicodeDecodeError) as error:
         why = error.strerror if isinstance(error, OSError) else "not UTF-8"
+        if isinstance(error, FileNotFoundError):
+            why = f"{why}; save a token in that file, or name another file"
         raise InvalidArgumentError(
             f"cannot read a token from {file}: {why}", field="token"
         ) from error

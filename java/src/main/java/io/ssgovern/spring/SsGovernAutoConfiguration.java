@@ -5,6 +5,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeSet;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
@@ -55,6 +56,12 @@ public class SsGovernAutoConfiguration {
   @Bean
   Nodes ssGovernNodes(SsGovernProperties settings, ApplicationContext context) {
     String token = or(settings.token(), context.getEnvironment(), "SS_GOVERN_TOKEN");
+    if (settings.token() == null && ignoresTokenFile(context.getEnvironment())) {
+      LogFactory.getLog(SsGovernAutoConfiguration.class)
+          .warn(
+              "The starter does not read SS_GOVERN_TOKEN_FILE: this application has the rights of"
+                  + " SS_GOVERN_TOKEN. Set ssgovern.token to the application's own token");
+    }
     return new Nodes(settings.server(), settings.namespace(), token, Tls.of(settings, context));
   }
 
@@ -142,6 +149,11 @@ public class SsGovernAutoConfiguration {
   @Bean
   Heartbeats ssGovernHeartbeats(ApplicationContext context, Follower follower) {
     return new Heartbeats(context, follower);
+  }
+
+  static boolean ignoresTokenFile(Environment environment) {
+    return !environment.getProperty("SS_GOVERN_TOKEN", "").isEmpty()
+        && !environment.getProperty("SS_GOVERN_TOKEN_FILE", "").isEmpty();
   }
 
   static String or(String own, Environment environment, String property) {
