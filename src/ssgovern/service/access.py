@@ -529,6 +529,17 @@ def check_password(password: str) -> None:
         )
 
 
+def wrong_login(password: str) -> str:
+    """Return the reason for a failed login. It does not reveal which users exist."""
+    reason = "name or password is wrong"
+    if password == "nacos":
+        reason += (
+            ": Nacos's default login does not exist here. Use a user of ss-govern, such as that of"
+            " access.app_user"
+        )
+    return reason
+
+
 def role_names(state: AccessState) -> list[str]:
     """Return all role names, built-in roles first."""
     return [*BUILT_IN, *sorted(state.roles)]
@@ -555,17 +566,28 @@ def _denied(
     principal: Principal, action: str, namespace: str, service: str
 ) -> PermissionDeniedError:
     what = "everything" if (namespace, service) == (ANY, ANY) else f"{namespace}/{service}"
-    advice = (
-        "that namespace holds ss-govern's own state, and is open only to admins"
-        if _is_reserved(principal, action, namespace)
-        else "an admin can give it a role that has it"
-    )
+    if _is_reserved(principal, action, namespace):
+        advice = "that namespace holds ss-govern's own state, and is open only to admins"
+    elif principal.credential.startswith("roles:"):
+        advice = (
+            "the client sent no credentials. Send those of a user or token with that right, or add"
+            f" {_role_with(action)} to this port's anonymous_roles"
+        )
+    else:
+        advice = "an admin can give it a role that has it"
     return PermissionDeniedError(
         f"{principal.name} lacks the right {action!r} for {what}: {advice}",
         action=action,
         namespace=namespace,
         service=service,
     )
+
+
+def _role_with(action: str) -> str:
+    """Name the narrowest built-in role with an action, but never the admin's."""
+    roles = [e for e in BUILT_IN.values() if e.name != ADMIN and action in e.grants[0].actions]
+    narrowest = min(roles, key=lambda role: len(role.grants[0].actions), default=None)
+    return f"the role {narrowest.name}" if narrowest else "a role that has it"
 
 
 _EVERYTHING = ServiceKey(ANY, ANY, ANY)

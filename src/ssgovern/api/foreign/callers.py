@@ -19,7 +19,7 @@ from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.port.auth import PasswordVerifier
 from ssgovern.errors import OverloadedError, TooManyAttemptsError, UnauthenticatedError
 from ssgovern.runtime import Runtime
-from ssgovern.service.access import TOKEN_PREFIX, Access, Principal
+from ssgovern.service.access import TOKEN_PREFIX, Access, Principal, wrong_login
 
 _logger = logging.getLogger("ssgovern.node")
 
@@ -136,7 +136,7 @@ class Callers:
                 self._verifying.pop(user, checked).set()
             # The password may have been changed during the wait.
             if not is_right or hashed != self._access.password_hash(user):
-                raise self._access.refusal("name or password is wrong")
+                raise self._access.refusal(wrong_login(password))
             self._verified[user] = digest
         self._attempts.was_right(attempt)
         return Caller(self._access.user(user), address)

@@ -175,10 +175,14 @@ class InstanceWriter:
         target = InstanceRef(name.key, name.id, None if as_operator else self._lease(name))
         try:
             response = await self._registrar.deregister(target)
-        except NotOwnerError:
+        except NotOwnerError as error:
             if name.holder:
                 return False
-            raise
+            raise NotOwnerError(
+                f"instance {name.id!r} was registered through another protocol: stop its program,"
+                " or remove it with the right 'write', as the role operator has it",
+                **error.fields,
+            ) from error
         # Make later reads wait until they see the removal. Skip that if only one owner of the
         # instance (`name.holder`) was removed: with other owners left, the list does not change,
         # and reads would wait in vain.

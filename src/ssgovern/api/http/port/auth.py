@@ -40,7 +40,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
-from ssgovern.service.access import Access, Principal
+from ssgovern.service.access import Access, Principal, wrong_login
 from ssgovern.service.audit import Audit, Changed
 
 LOGIN_PATH, LOGOUT_PATH = "/login", "/logout"
@@ -49,7 +49,6 @@ CSRF_HEADER = "x-csrf-token"
 _COOKIE = "ssgovern-session"
 _SECRET_BYTES = 32
 _POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; frame-ancestors 'none'"
-_WRONG = "name or password is wrong"
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """Matches same-origin paths.
 
@@ -358,7 +357,7 @@ class Gate:
             self._attempts.take_back(attempt)
             raise
         if not is_right:
-            raise self.access.refusal(_WRONG)
+            raise self.access.refusal(wrong_login(password))
         self.access.user(user)
         self._attempts.was_right(attempt)
 
