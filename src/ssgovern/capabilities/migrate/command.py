@@ -154,6 +154,11 @@ async def from_nacos(
     if (nacos_namespace, nacos_group) != (PUBLIC, NACOS_GROUP):
         part = f"/{nacos_namespace}/{nacos_group}"
         end = replace(end, origin=end.origin + part, shown=f"{end.shown} ({part[1:]})")
+    elif not options.remove_copies:
+        end.progress.note(
+            f"this copies only Nacos's namespace {PUBLIC}, and of its instances only {NACOS_GROUP};"
+            " run it again with --nacos-namespace or --nacos-group for each other one"
+        )
     if options.ttl > SILENCE_S_MAX and options.direction != "in" and not options.remove_copies:
         end.progress.note(
             f"copies in Nacos outlive the bridge by at most {SILENCE_S_MAX} s, not by --ttl, unless"

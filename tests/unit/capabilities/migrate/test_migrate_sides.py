@@ -326,6 +326,13 @@ def test_mistakes_end_in_advice(arguments: tuple[str, ...], code: int, message: 
     assert SECRET not in output
 
 
+def test_a_bridge_without_a_namespace_says_what_it_leaves_out() -> None:
+    """Otherwise the other namespaces of Nacos stay behind unnoticed."""
+    old, ours = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    result = CliRunner().invoke(app, ["migrate", "from-nacos", old, "--dry-run", "--server", ours])
+    assert "again with --nacos-namespace" in result.output
+
+
 def test_names_and_missing_ports_are_spelt_as_on_our_ports() -> None:
     """A name with a space and the port 0 are valid for us, and return to their own spelling."""
     info = {"ipAddr": "10.0.0.1", "vipAddress": "My Shop", "port": {"$": 0}, "status": "UP"}
