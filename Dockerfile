@@ -25,7 +25,8 @@ RUN WHEEL_PLATFORM="linux_$(uname -m)" \
 
 FROM python:${PYTHON}-slim
 # Empty volumes take over the mode of these folders, so any user id may write to them.
-RUN apt-get update && apt-get install -y --no-install-recommends tini && \
+# curl is for the health checks that compose files bring along from Nacos.
+RUN apt-get update && apt-get install -y --no-install-recommends curl tini && \
     rm -rf /var/lib/apt/lists/* && \
     useradd --uid 10001 --home-dir /var/lib/ss-govern --shell /usr/sbin/nologin ss-govern && \
     install -d -m 1777 -o ss-govern -g ss-govern \

@@ -20,9 +20,10 @@ services:
       # For `docker compose exec nacos ss-govern ...`.
       SS_GOVERN_TOKEN_FILE: /var/lib/ss-govern/admin.token
     ports: ["127.0.0.1:8848:8848", "127.0.0.1:9848:9848", "127.0.0.1:7421:7421"]
-    volumes: ["data:/var/lib/ss-govern"]
+    volumes: ["data:/var/lib/ss-govern", "backups:/var/lib/ss-govern-backups"]
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
 volumes:
   data:
+  backups:

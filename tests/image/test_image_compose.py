@@ -88,6 +88,8 @@ def test_one_up_replaces_nacos(compose: Compose) -> None:
     nacos = compose.up("nacos", "nacos")
     compose.until_open(nacos, 8848, 9848, 7421)
     nacos.exec("sh", "-ec", PUBLISH)
+    nacos.exec("curl", "-fsS", "http://127.0.0.1:8848/nacos/v1/console/health/readiness")
+    nacos.exec("ss-govern", "backup", "/var/lib/ss-govern-backups/first.ssgb")
     outside, address = compose.hosts.launcher(2), f"{compose.address}:8848"
     use_nacos(outside, address, compose.folder)
     password = nacos.exec("cat", "admin.password").strip()

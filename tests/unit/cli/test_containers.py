@@ -19,7 +19,7 @@ from typing import Any
 import click
 import pytest
 import yaml
-from support.pods import manifests
+from support.pods import documented, manifests
 
 import ssgovern
 from ssgovern.capabilities.telemetry.child import is_wanted
@@ -129,6 +129,11 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     assert set(map(int, found["EXPOSE"].split())) == ports_of(config)
     assert config.data_dir == found["VOLUME"] == found["WORKDIR"]
     assert found["USER"] == "10001:10001"
+
+
+def test_the_image_has_curl_for_health_checks() -> None:
+    """Compose files for Nacos check its health with curl."""
+    assert "curl" in dict(instructions())["RUN"].split()
 
 
 def test_the_health_check_ignores_a_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -271,3 +276,12 @@ def test_the_chart_has_the_package_s_version() -> None:
     assert yaml.safe_load((chart / "Chart.yaml").read_text())["appVersion"] == ssgovern.__version__
     script = manifests()["ConfigMap", "ss-govern-start"]["data"]["start.sh"]
     assert script == (chart / "files/start.sh").read_text()
+
+
+def test_the_steps_for_kubernetes_create_the_namespace(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The command and the manual both do so, because `kubectl apply` fails without it."""
+    with pytest.raises(SystemExit):
+        app.main([*documented("cluster init").split()[1:], f"--out={tmp_path}"])
+    assert documented("kubectl create namespace") in capsys.readouterr().out

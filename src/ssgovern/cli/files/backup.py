@@ -166,6 +166,7 @@ async def _write(
         raise ConfigError(f"there is no directory {file.parent}")
     if file.exists():
         raise ConfigError(f"{file} already exists; choose another file")
+    check_writable(file.parent)
     runtime = stopped.runtime
     disk = stopped.open_for_backup(file.parent)
     await remove_leftovers(disk, disk.is_being_written)

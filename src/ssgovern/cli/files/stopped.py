@@ -72,6 +72,11 @@ class Stopped:
                     key, read_only=read_only, shared=for_backup, private=for_backup
                 )
             except BlockingIOError as error:
+                if for_backup:
+                    raise ConfigError(
+                        f"{path.absolute()} holds the data of a running node: write the backup to"
+                        " another folder, such as /var/lib/ss-govern-backups in a container"
+                    ) from error
                 raise ConfigError(
                     f"{path} is in use by another process: stop that node first"
                 ) from error

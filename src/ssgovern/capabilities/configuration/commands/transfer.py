@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+import shutil
+import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -403,7 +405,12 @@ async def import_items(
         elif search_paths:
             raise click.UsageError("--search-paths needs a folder with a repository's checkout")
         else:
-            opened = closing.enter_context(file.open("rb"))
+            opened: IO[bytes] = closing.enter_context(file.open("rb"))
+            if not opened.seekable():
+                # A zip file is read from its end, which a pipe does not allow.
+                pipe, opened = opened, closing.enter_context(tempfile.TemporaryFile())
+                shutil.copyfileobj(pipe, opened)
+                opened.seek(0)
             archive = _opened(opened, file.name, options, tenant, target.namespace)
         listing = archive.listing
         check_patterns([each.name for each in listing.items], secrets)

@@ -58,6 +58,7 @@ the encryption of secret items are on. Copy each folder to its machine, and run 
 _CHART_STEPS = """\
 To be notified when a node fails, name a receiver in {folder}/receivers.toml.
 Then install the cluster, from a checkout and with your own image:
+  kubectl create namespace {namespace}
   kubectl apply -k {folder}
   helm install {release} deploy/helm/ss-govern -n {namespace} -f {folder}/values.yaml \\
       --set image.repository=REGISTRY/ss-govern
