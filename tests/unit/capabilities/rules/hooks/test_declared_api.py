@@ -193,6 +193,18 @@ for use in "ssgovern.httpx ssgovern.httpx2 ssgovern.aiohttp ssgovern.requests ss
     )
 
 
+@pytest.mark.parametrize("language", ["en", "zh"])
+def test_the_manuals_web_passes_the_user_on(language: str) -> None:
+    """The guide to rules routes this example's calls by `x-user`."""
+    page = Path(__file__).parents[5] / "docs" / language / "guides/services/python-calls.md"
+    example = page.read_text("utf-8").split("```python")[1].partition("app = ssgovern")[0]
+    names: dict[str, Any] = {"__name__": __name__}
+    exec(example, names)
+    echo = httpx.MockTransport(lambda request: httpx.Response(200, json=dict(request.headers)))
+    names["http"] = httpx.AsyncClient(transport=echo)
+    assert asyncio.run(names["checkout"](17, "42"))["x-user"] == "42"
+
+
 @pytest.mark.parametrize(
     "page", ["en/guides/services/python-calls.md", "zh/guides/services/python-calls.md"]
 )
