@@ -28,7 +28,7 @@ _ACK, _INITIAL_WINDOW, _WINDOW = 1, 4, 2**31 - 1
 _PUSH_STREAM = 3
 _PUSHED = re.compile(rb'([A-Za-z]+)Request.*?"requestId":"(\d+)"', re.DOTALL)
 _SETUP = (
-    b'{"headers":{},"clientVersion":"Nacos-Java-Client:v2.5.1","tenant":"","abilityTable":{},'
+    b'{"headers":{},"clientVersion":"%b","tenant":"","abilityTable":{},'
     b'"labels":{"source":"sdk","module":"%b","AppName":"%b"},"module":"internal"}'
 )
 
@@ -69,6 +69,8 @@ OnPush = Callable[[bytes, bytes], None]
 class NacosConnection(asyncio.Protocol):
     """One connection. It acknowledges pushes, and checks the server's health when it is idle."""
 
+    version = b"Nacos-Java-Client:v2.5.1"
+
     def __init__(self, on_push: OnPush, token: bytes = b"", namespace: bytes = b"") -> None:
         self._loop = asyncio.get_running_loop()
         self.lost = asyncio.Event()
@@ -105,7 +107,7 @@ class NacosConnection(asyncio.Protocol):
 
     async def set_up(self, module: bytes, app: bytes = b"bench") -> None:
         """Open the stream of pushes. A failure closes the connection."""
-        setup = _message(b"ConnectionSetupRequest", _SETUP % (module, app))
+        setup = _message(b"ConnectionSetupRequest", _SETUP % (self.version, module, app))
         head = frame(HEADERS, END_HEADERS, _PUSH_STREAM, _PUSHES)
         self._write(head + frame(DATA, 0, _PUSH_STREAM, setup))
         try:
@@ -127,6 +129,10 @@ class NacosConnection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.close()
 
+    def on_pushes_ended(self) -> None:
+        """Handle the end of the stream of pushes."""
+        self.close()
+
     def _send(self, type_: bytes, members: bytes) -> asyncio.Future[bytes]:
         stream = next(self._streams)
         answer: asyncio.Future[bytes] = self._loop.create_future()
@@ -146,7 +152,7 @@ class NacosConnection(asyncio.Protocol):
 
     def _end(self, stream: int) -> None:
         if stream == _PUSH_STREAM:
-            self.close()
+            self.on_pushes_ended()
         elif (call := self._calls.pop(stream, None)) is not None and not call[0].done():
             call[0].set_result(bytes(call[1]))
 

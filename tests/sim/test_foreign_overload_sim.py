@@ -231,3 +231,45 @@ def test_a_client_that_knows_one_address_is_moved_at_most_once() -> None:
         site.processes[1].start()
         site.run(45)
         assert (len(clients.at), site.lost) == (60, set())
+
+
+class PythonConnection(NacosConnection):
+    """Stays open after its stream has ended, as that of Nacos's Python client does."""
+
+    version = b"Nacos-Python-Client:v3.2.0"
+
+    def on_pushes_ended(self) -> None:
+        self.must_move.set()
+
+
+@pytest.mark.parametrize("does_leave", [True, False])
+def test_a_stopping_node_answers_a_python_clients_health_checks_while_it_moves(
+    does_leave: bool,
+) -> None:
+    """Regression: a failed check made the client reconnect twice, and lose its instance."""
+    unmoved_java: list[int] = []
+    checks: list[bytes] = []
+
+    async def python(_runtime: SimRuntime) -> None:
+        make = partial(PythonConnection, lambda *_: None)
+        _, old = await asyncio.get_running_loop().create_connection(make, "n1", 9848)
+        await old.check()
+        await old.set_up(b"naming", b"python")
+        await old.register(b"python", b"127.0.0.2")
+        await old.must_move.wait()
+        unmoved_java.append(len(java.at))
+        await asyncio.sleep(JAVA_WAITS_S)
+        checks.append(await old.call(b"HealthCheckRequest", b'"module":"internal"'))
+        if does_leave:
+            old.close()
+        await old.lost.wait()
+
+    with site_of(0) as site:
+        java = JavaClients(site, "java", 120, [1])
+        site.world.process("python", python).start()
+        site.until(lambda: len(site.added) == 121, 10)
+        site.stop(1)
+        assert len(checks) == 1
+        assert unmoved_java[0] > 60, "it connected last, but moves first"
+        site.run(20)
+        assert not site.lost

@@ -31,6 +31,7 @@ from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.grpc import holdings, server
+from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.errors import DeadlineExceededError
@@ -352,6 +353,47 @@ def test_a_stopping_node_removes_nothing(tmp_path: Path) -> None:
 
     run_clients(first())
     with_nacos(tmp_path, second)
+
+
+@pytest.mark.parametrize(
+    ("version", "stays_open"),
+    [
+        (PYTHON, True),
+        ("Nacos-Python-Client:v3.10.1", True),
+        # This version reconnects only after a failed health check.
+        ("Nacos-Python-Client:v3.0.4", False),
+        ("Nacos-Go-Client:v3.2.0", False),
+    ],
+)
+def test_a_dismissed_client_has_one_reason_to_reconnect(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, stays_open: bool
+) -> None:
+    """Regression: the Python client's second reconnection cancelled its registration for good."""
+    registering: asyncio.Queue[NacosSession] = asyncio.Queue()
+
+    async def hang(_holdings: object, session: NacosSession, *_more: object) -> None:
+        registering.put_nowait(session)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(holdings.NacosHoldings, "replace", hang)
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"], version) as client:
+            first_id = (await client.ok("ServerCheckRequest"))["connectionId"]
+            pending = asyncio.create_task(client.register("s", 1001))
+            (await registering.get()).close()
+            for call in (client.pushed(), pending):
+                with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                    await call
+            if stays_open:
+                await client.ok("HealthCheckRequest")
+                with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                    await client.register("s", 1002)
+            # After a close, grpcio opens a new connection.
+            later_id = (await client.ok("ServerCheckRequest"))["connectionId"]
+            assert (later_id == first_id) == stays_open
+
+    with_nacos(tmp_path, body)
 
 
 def test_a_silent_client_is_probed_and_closed(

@@ -119,7 +119,8 @@ class ClientMoves:
         log.info("stopping: moving %d Nacos connections to other nodes", len(self._sessions))
         port.stop_accepting()
         self._movable.clear()
-        staying = deque(self._sessions)
+        # These clients go first, because a slow reconnection can harm them.
+        staying = deque(sorted(self._sessions, key=lambda each: not each.may_reconnect_twice))
         switching: deque[list[NacosSession]] = deque([] for _ in range(_SWITCH_STEPS))
         end_s = self._loop.time() + limits.NACOS_HAND_OVER_MS / 1000.0
         while self._sessions and (staying or any(switching)):

@@ -1,7 +1,7 @@
 """The gRPC port: drives the HTTP/2 state of its connections, and closes the dead ones.
 
-Invariant: a session never ends without its TCP connection being closed. Some clients would not
-notice the end of their session while the connection stays open.
+Invariant: a session never ends without its TCP connection being closed, at once or after
+`limits.NACOS_IDLE_MS`. Some clients would not notice the end of their session otherwise.
 
 Invariant: the stream of pushes never ends with the gRPC status OK. After that status, Nacos's
 Python client would not reconnect.
@@ -105,7 +105,11 @@ class GrpcPort:
 
     async def _hand_over(self, served: TcpPort) -> None:
         self.holdings.is_stopping = True
+        end_s = self.loop.time() + nacos_limits.NACOS_HAND_OVER_MS / 1000.0
         await self.moves.hand_over(served)
+        end_s = min(end_s, self.loop.time() + nacos_limits.NACOS_PYTHON_MOVE_MS / 1000.0)
+        while self.loop.time() < end_s and any(each.is_leaving for each in self.connections):
+            await asyncio.sleep(_QUIET_S)
 
     async def _sweep(self) -> None:
         while True:
@@ -122,6 +126,8 @@ class GrpcConnection(TcpConnection):
     def __init__(self, grpc: GrpcPort, port: TcpPort) -> None:
         super().__init__(port)
         self.session: NacosSession | None = None
+        self.is_leaving = False
+        """Whether the session has ended, and the connection only answers health checks."""
         self._id = ""
         self._grpc = grpc
         self._http2 = Http2Server()
@@ -150,6 +156,10 @@ class GrpcConnection(TcpConnection):
         grpc = self._grpc
         del grpc.connections[self]
         grpc.buffered_bytes -= self._counted_bytes
+        self._end_session()
+
+    def _end_session(self) -> None:
+        grpc = self._grpc
         if self.session is not None:
             if self.session.is_python:
                 del grpc.of_python[self.address][self]
@@ -184,7 +194,28 @@ class GrpcConnection(TcpConnection):
 
     def send_away(self) -> None:
         """Close the connection. After a reset, a Java client with no other node would spin."""
-        (self.session or self).close()
+        if not self.is_leaving:
+            (self.session or self).close()
+
+    def _dismiss(self) -> None:
+        """End the session so that the client reconnects, and does so only once.
+
+        Nacos's Python client reconnects when its stream breaks, and again if a health check fails
+        meanwhile. The second switch cancels the requests that are pending on the first new
+        connection, which ends the client's listeners or its registration for good. So its old
+        connection answers health checks until the client closes it.
+        """
+        if self.is_leaving:
+            return
+        if self.session is None or not self.session.may_reconnect_twice:
+            self.close()
+            return
+        assert self._stream is not None, "a session is set up on the stream"
+        self.is_leaving, self._received_s = True, self._grpc.loop.time()
+        self._end_session()
+        for call in (*self._answering, self._stream):
+            self._http2.end(call, CallStatus.UNAVAILABLE)
+        self._flush()
 
     def on_time(self, now_s: float) -> None:
         """Repeat overdue pushes, probe a silent client, and close a dead one."""
@@ -196,7 +227,7 @@ class GrpcConnection(TcpConnection):
         if not is_idle or self in self._grpc.reads.waiting:
             return
         if self.session is None:
-            self.close("it was not set up")
+            self.close("it has no session")
         elif self._probed_s < self._received_s:
             self._probed_s = now_s
             self._push(self._grpc.subscriptions.new_push("ClientDetectionRequest", {}).message)
@@ -206,8 +237,8 @@ class GrpcConnection(TcpConnection):
     # --- receiving -------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        if self.session is None:
-            # A client abandons a new connection after 3 s, so its setup skips the queue.
+        if self.session is None and self not in self._grpc.reads.waiting:
+            # A client abandons a setup or a health check after 3 s, so they skip the queue.
             self.handle(data)
             return
         self._grpc.reads.offer(self, data)
@@ -241,7 +272,14 @@ class GrpcConnection(TcpConnection):
         elif message is None or call.is_reset:
             self._http2.end(call, CallStatus.INTERNAL)
         else:
-            begun = self._grpc.requests.begin(message, self._id, is_set_up=self.session is not None)
+            is_set_up = self.session is not None or self.is_leaving
+            begun = self._grpc.requests.begin(message, self._id, is_set_up=is_set_up)
+            if self.is_leaving:
+                if isinstance(begun, bytes):
+                    self._respond(call, begun)
+                else:
+                    self._http2.end(call, CallStatus.UNAVAILABLE)
+                return
             if isinstance(begun, Payload) and self._grpc.reads.is_input_abandoned:
                 begun = self._grpc.requests.reject_late(begun)
             if isinstance(begun, bytes) and not self._must_pause():
@@ -290,7 +328,7 @@ class GrpcConnection(TcpConnection):
         self._http2.end(call, CallStatus.OK)
 
     def _on_stream(self, call: GrpcCall, message: bytes | None) -> None:
-        if self._stream not in (None, call):
+        if self.is_leaving or self._stream not in (None, call):
             self._http2.end(call, CallStatus.UNAVAILABLE)
             return
         self._stream = call
@@ -314,7 +352,7 @@ class GrpcConnection(TcpConnection):
         identity = identity_of(self.address, payload.client_ip, app, labels)
         client = listening_client(self._id, self.address, app, identity)
         version = body.text("clientVersion")
-        self.session = NacosSession(self._id, version, client, self._notify, self.close)
+        self.session = NacosSession(self._id, version, client, self._notify, self._dismiss)
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()

@@ -7,12 +7,15 @@ push is repeated until it is acknowledged.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.followers import ListeningClient
+
+_VERSION = re.compile(r":v(\d{1,4})\.(\d{1,4})")
 
 
 class NacosPush(NamedTuple):
@@ -45,6 +48,11 @@ class NacosSession:
         """Unique in the cluster."""
         self.is_python = "python" in client_version.lower()
         self.is_java = client_version.startswith("Nacos-Java-Client")
+        version = (
+            tuple(map(int, found.groups())) if (found := _VERSION.search(client_version)) else ()
+        )
+        self.may_reconnect_twice = self.is_python and version >= (3, 2)
+        """Whether both a broken stream and a failed health check start a reconnection."""
         self.client = client
         self.is_open = True
         self.was_sent_away = False
@@ -60,7 +68,7 @@ class NacosSession:
         return f"<NacosSession {self.id} unacknowledged={len(self._by_id)}>"
 
     def close(self) -> None:
-        """Close the connection. The client then reconnects and repeats its requests."""
+        """End the session. The client then reconnects and repeats its requests."""
         self.keeps_lease = True
         self._close()
 
