@@ -18,11 +18,17 @@ INSTANCE_ID_CHARS_MAX = 1024
 group and service names.
 """
 HOST_BYTES_MAX = 255
+"""Size of an instance's host."""
 ZONE_BYTES_MAX = 128
+"""Size of an instance's zone."""
 VERSION_BYTES_MAX = 128
+"""Size of an instance's version."""
 WEIGHT_MAX = 10_000.0
+"""The highest weight of an instance."""
 METADATA_PAIRS_MAX = 4096
+"""Metadata pairs of one instance."""
 METADATA_KEY_BYTES_MAX = 1024
+"""Size of one key in an instance's metadata."""
 INSTANCE_BYTES_MAX = 512 << 10
 """Size of one encoded instance, and the highest value of the setting `limits.instance_bytes_max`.
 
@@ -75,6 +81,11 @@ page always covers at least one whole service, even if the service has more inst
 
 # --- a service, a session, a shard --------------------------------------------------------
 INSTANCES_PER_SERVICE_MAX = 100_000
+"""Instances of one service. An instance that several processes register counts once for each.
+
+At this limit or the next, the node rejects new instances and larger metadata, but existing
+instances can still register again.
+"""
 SERVICE_BYTES_MAX = 60 << 20
 """The total size of a service's registrations, limited so that its instance list fits into one
 response. The check does not see uncommitted writes, so a service may exceed the limit.
@@ -82,7 +93,9 @@ response. The check does not see uncommitted writes, so a service may exceed the
 INSTANCES_PER_SESSION_MAX = 100_000
 """Instances that one session may own. Each shard enforces the limit separately."""
 LEASE_TTL_MS_MIN = 2_000
+"""The shortest time to live of a lease."""
 LEASE_TTL_MS_MAX = 3_600_000
+"""The longest time to live of a lease."""
 LEASE_TTL_MS_DEFAULT = 15_000
 RENEWALS_MAX = 1_000
 """Leases renewed with one request."""
@@ -326,6 +339,7 @@ HTTP_HEAD_BYTES_MAX = 16 << 10
 FOREIGN_INSTANCE_BODY_BYTES_MAX = 3 * INSTANCE_BYTES_MAX
 """The body of a registration in another registry's protocol, where escaping may triple the size."""
 HTTP_BODY_BYTES_MAX = 64 << 10
+"""Size of a request's body. A request that publishes configuration has a higher limit."""
 HTTP_PIPELINED_MAX = 64
 """Pipelined requests queued on one connection."""
 HTTP_HEAD_MS = 5_000
@@ -349,6 +363,7 @@ HTTP_PAGE_MAX = 1_000
 """Services or instances in one page of a response."""
 HTTP_PAGE_DEFAULT = 100
 HTTP_QUERY_PAIRS_MAX = 32
+"""Parameters in a request's query."""
 HTTP_FORWARD_MS = 8_000
 """Timeout of a request forwarded through the cluster client; long enough for a failover."""
 HTTP_PAIRS_MAX = 8
@@ -449,10 +464,13 @@ SIGN_ONS_MAX = 32
 """Exchanges with the provider at the same time. Anybody can start one."""
 
 ACCESS_USERS_MAX = 1_000
+"""Users of a cluster."""
 ACCESS_TOKENS_MAX = 10_000
+"""Tokens of a cluster."""
 ACCESS_TOKENS_FORGOTTEN_MAX = 100
 """How many expired or revoked tokens are purged when a new token needs room."""
 ACCESS_ROLES_MAX = 256
+"""Roles of a cluster."""
 ACCESS_GRANTS_MAX = 32
 """Grants per role."""
 ACCESS_ROLES_EACH_MAX = 16
@@ -748,6 +766,7 @@ SHARD_INSTALL_RETRY_MS = 1_000
 # --- health checks -----------------------------------------------------------------------------
 
 CHECKS_PER_INSTANCE_MAX = 8
+"""Health checks of one instance."""
 CHECK_ID_BYTES_MAX = 512
 CHECK_TARGET_BYTES_MAX = 1024
 CHECK_REQUEST_BYTES_MAX = 4096

@@ -20,6 +20,7 @@ SKEW_MS_MAX = 300_000
 PROCESSES_MAX = 2_000
 """The processes that one node reads."""
 PROCESSES_AT_ADDRESS_MAX = 64
+"""The same for one address. Beyond either limit, further heartbeats are rejected."""
 READS_MAX = 32
 """The processes that one node reads at the same moment."""
 READ_S = 3.0

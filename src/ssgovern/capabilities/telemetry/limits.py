@@ -91,6 +91,7 @@ TELEMETRY_STREAM_KEYS_MAX = 10_000
 """How many of its latest results a streamed search remembers, so that it does not send them twice.
 """
 TELEMETRY_TRACE_SPANS_MAX = 2_000
+"""The spans that are shown of one trace. Failed and long ones are preferred."""
 TELEMETRY_FILTER_BYTES_MAX = 2 << 20
 """Each file of stored telemetry has a filter that tells whether the file may contain a given trace
 id. This is the size of one such filter; about 50 files are kept.
@@ -198,6 +199,7 @@ ALARMS_HOLDS_MAX = 2_500
 At the limit, an alarm turns on another switch only after one is released.
 """
 ALARMS_EVENTS_MAX = 1_000
+"""The events in the history of alarms. Those of open alarms are kept in addition."""
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
 """Size of the alarm ledger after decompression."""
 ALARMS_SILENCES_MAX, ALARMS_ALL_SILENCES_MAX = 200, 2_000

@@ -2,28 +2,36 @@
 
 # These decide the effect of log entries, so changing one changes the log's format.
 BRANCHES_MAX = 1_000
+"""The branches that may join one transaction."""
 TRANSACTION_BYTES_MAX = 4 << 20
 """A transaction with all its payloads and locks."""
 ENDED_IDS_MAX = 10_000
 """Entries of version 0 keep about this many outcomes of sagas and messages in each shard."""
 ENDED_REASONS_MAX = 100
+"""Each shard keeps the reasons of this many ended transactions, the newest."""
 ENDED_RESULTS_BYTES_MAX = 256 << 10
+"""Each shard keeps this much of the newest results of ended transactions: about 900 sagas'."""
 ENDED_RESULTS_OVERHEAD_BYTES = 200
 """What the results of one ended transaction cost in memory, besides their encoding."""
 
 STEPS_MAX = 100
+"""The steps of one saga or message."""
 PAYLOAD_BYTES_MAX = 64 << 10
+"""Size of the payload of one step or branch."""
 RESULT_BYTES_MAX = 1 << 10
+"""Size of the result of one step or branch."""
 REQUEST_BYTES_MAX = 900 << 10
-"""A request that becomes a log entry must fit into a frame and into a record of the WAL."""
+"""Size of one saga, message or join, whose log entry must fit into a frame and a WAL record."""
 ID_BYTES_MAX = 128
 RESOURCE_BYTES_MAX = 512
 TEXT_BYTES_MAX = 256
 """Names of transactions, applications and processes."""
 REASON_CHARS_MAX = 500
 TIMEOUT_MS_MAX = 7 * 86_400_000
+"""The longest timeout of a transaction."""
 
 UNFINISHED_MAX = 200_000
+"""The unfinished transactions of one shard."""
 UNFINISHED_BYTES_MAX = 128 << 20
 """Beyond these two, a shard rejects `begin` and `join`."""
 NODE_UNFINISHED_BYTES_MAX = 512 << 20

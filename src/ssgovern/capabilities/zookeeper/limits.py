@@ -18,8 +18,9 @@ TICK_MS = 500
 """How often the port looks for silent clients, due renewals and ended sessions."""
 
 EPHEMERALS_PER_SESSION_MAX = 1_200
-"""Their digests must fit into the session's record, which is an instance."""
+"""The instances of one session. Their digests must fit into its record, which is an instance."""
 WATCHES_PER_CONNECTION_MAX = 100_000
+"""The watches of one connection."""
 WATCHED_CHARS_PER_CONNECTION_MAX = 16 << 20
 REFUSED_WATCH_PAUSE_MS = 200
 """How long a rejected `addWatch` waits for its response, because Curator repeats it at once."""
