@@ -126,7 +126,6 @@ def test_a_new_app_user_replaces_the_old_one(node: ImageNode) -> None:
 @pytest.mark.parametrize(
     ("variables", "key"),
     [
-        (ANONYMOUS | app_user("nacos"), "nacos.anonymous_roles"),
         (ANONYMOUS | {"NACOS_AUTH_ENABLE": "true"}, "nacos.anonymous_roles"),
         ({"SS_GOVERN_LISTEN_INSECURE": "true", "NACOS_AUTH_ENABLE": "true"}, "listen.insecure"),
     ],
@@ -141,7 +140,7 @@ def test_a_required_login_cannot_be_left_open(
 
 
 def test_closed_and_open_ports_are_named(node: ImageNode) -> None:
-    """After a change of only the image, the Nacos port is off; an app user closes no other port."""
+    """After a change of only the image, the Nacos port is off; an app user closes no open port."""
     eureka = {
         "SS_GOVERN_EUREKA_PORT": str(free_port()),
         "SS_GOVERN_EUREKA_ANONYMOUS_ROLES": "reader",
@@ -149,6 +148,7 @@ def test_closed_and_open_ports_are_named(node: ImageNode) -> None:
     said = node.up({"SS_GOVERN_NACOS_PORT": "0", "MODE": "standalone"} | eureka | app_user("apps"))
     assert "set SS_GOVERN_NACOS_PORT=8848" in said
     assert "until you remove eureka.anonymous_roles" in said
+    assert "until you remove nacos.anonymous_roles" in node.up(ANONYMOUS | app_user("apps"))
 
 
 def test_a_hidden_token_file_is_named(node: ImageNode) -> None:

@@ -83,15 +83,12 @@ def open_nacos_port(
     effective: Mapping[str, SourcedValue], environ: Mapping[str, str]
 ) -> Iterator[ConfigFault]:
     """Yield the keys that let Nacos clients in without the login that the operator asks for."""
-    if _value(effective, "in_container") and environ.get("NACOS_AUTH_ENABLE", "").lower() == "true":
-        asking, keys = "NACOS_AUTH_ENABLE", ["nacos.anonymous_roles", "listen.insecure"]
-    elif _value(effective, "access.app_user"):
-        asking, keys = "access.app_user", ["nacos.anonymous_roles"]
-    else:
+    wants_login = environ.get("NACOS_AUTH_ENABLE", "").lower() == "true"
+    if not (wants_login and _value(effective, "in_container") and _value(effective, "nacos.port")):
         return
-    for key in keys:
-        if _value(effective, "nacos.port") and _value(effective, key):
-            problem = f"admits clients without the login of {asking}: remove one of the two"
+    for key in ("nacos.anonymous_roles", "listen.insecure"):
+        if _value(effective, key):
+            problem = "admits clients without the login of NACOS_AUTH_ENABLE: remove one of the two"
             yield fault_of(key, effective[key], problem)
 
 
