@@ -1,4 +1,4 @@
-"""Print the manual's table: `PYTHONPATH=tests python -m shared_limits`."""
+"""Print how accurate shared limits are: `PYTHONPATH=tests python -m shared_limits`."""
 
 from __future__ import annotations
 
