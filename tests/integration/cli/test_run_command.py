@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from support.callers import calling
+from support.forked import run_forked
 from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
@@ -227,6 +229,30 @@ def test_a_program_is_stopped_as_usual_when_nobody_reads_the_log(node: NodeProce
     wait_until(lambda: set(instances(node).values()) == {"UP"})
     assert run.ended(signal.SIGTERM) == 7
     assert instances(node) == {}
+
+
+def test_a_disabled_instance_is_not_said_to_take_calls(node: NodeProcess) -> None:
+    """Regression: after a drain, the restarted program got no calls, and said that it took them."""
+    port = free_port()
+    run = Run(node, port, sys.executable, *SERVERS["http.server"].format(port=port).split()).start()
+    wait_until(lambda: "takes calls" in run.said(), run.said)
+    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+        [instance] = [each for each in registry.get("web") if each.port == port]
+    done = run_forked("drain", "web", instance.id, "--server", node.address)
+    assert done.returncode == 0, done.stderr
+    run.ended(signal.SIGTERM)
+    run.log.unlink()
+    run.start()
+    wait_until(lambda: f"`ss-govern update web {instance.id} --enable`" in run.said(), run.said)
+    run.ended(signal.SIGTERM)
+
+
+def test_a_port_that_already_answers_is_named(node: NodeProcess) -> None:
+    """Regression: the program of a killed `run` was registered as the next version, silently."""
+    with socket.create_server(("127.0.0.1", 0)) as earlier:
+        run = Run(node, earlier.getsockname()[1], "true").start()
+        assert run.ended() == 0
+    assert "another process already listens on port" in run.said()
 
 
 def test_a_missing_program_is_named(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from support.waiting import until
 
 from ssgovern.client.registering.presence import Place, Presence
 from ssgovern.client.registry import Registry
-from ssgovern.model import Status
+from ssgovern.model import Instance, Status
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2
@@ -89,3 +89,41 @@ def test_a_shared_client_keeps_no_instance_whose_reply_was_in_flight() -> None:
             await until(lambda: not stage.node.services.get(orders), 30.0)
 
     stage.play(program)
+
+
+@pytest.mark.parametrize(
+    ("disabled_after_s", "endings"),
+    [(0.0, ["VERSION`"]), (1.0, ["takes calls", "VERSION`"]), (3600.0, ["takes calls"])],
+)
+def test_a_program_learns_that_it_is_disabled(
+    monkeypatch: pytest.MonkeyPatch, disabled_after_s: float, endings: list[str]
+) -> None:
+    """Regression: a version that a rollout kept out said only that it took calls."""
+    said: list[str] = []
+
+    async def listens_at(_host: str) -> bool:
+        return True
+
+    async def program(runtime: SimRuntime) -> None:
+        loop = asyncio.get_running_loop()
+        disabled_s = loop.time() + disabled_after_s
+
+        async def get(*_arguments: object, **_options: object) -> tuple[Instance, ...]:
+            own = Instance(id="own", host="h", port=80, enabled=loop.time() < disabled_s)
+            return Instance(id="other", host="h", port=81, enabled=False), own
+
+        monkeypatch.setattr(Registry, "get", get)
+        async with Presence(
+            connect(runtime),
+            "orders",
+            80,
+            lambda _, sentence: said.append(sentence),
+            listens_at,
+            instance_id="own",
+        ) as presence:
+            presence.want(Status.UP)
+            await asyncio.sleep(10.0)
+
+    Stage().play(program)
+    assert len(said) == len(endings)
+    assert all(map(str.endswith, said, endings))

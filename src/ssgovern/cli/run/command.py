@@ -235,6 +235,11 @@ async def run(
             items,
             beside.running(program.stop_requested.wait),
         ):
+            if not await replace(readiness, check=None).fault():
+                announce(
+                    f"warning: another process already listens on port {port}, and its answers will"
+                    " count as the program's. If it is left from an earlier run, stop it"
+                )
             try:
                 pid = program.start(reporter.descriptors, reporter.variables | beside.variables)
             except OSError as error:

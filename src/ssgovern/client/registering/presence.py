@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from logging import INFO, WARNING
+from logging import DEBUG, INFO, WARNING
 from types import TracebackType
 from typing import Self, TypedDict, Unpack
 
@@ -33,6 +33,8 @@ _AWAY_S = 2.0
 """How long shutdown waits for a connection; enough for a node to restart."""
 _LATE_S = 0.5
 """How long an exiting worker waits for its first registration; it delays the next worker."""
+_KEPT_OUT_S = 3.0
+"""A rollout disables a new instance of a version that is kept out within this time."""
 
 
 class Place(TypedDict, total=False):
@@ -218,8 +220,9 @@ class Presence:
             assert self._wanted is not None, "it is set before the event"
             try:
                 async with self._in_flight:
-                    await self._apply(self._wanted)
+                    held = await self._apply(status := self._wanted)
                 has_failed = False
+                await self._report(held, status)
             except SsGovernError as error:
                 if not has_failed:
                     self._log(
@@ -230,7 +233,7 @@ class Presence:
                 self._changed.set()
                 await asyncio.sleep(_PAUSE_S)
 
-    async def _apply(self, status: Status) -> None:
+    async def _apply(self, status: Status) -> Registration:
         held = self._registration
         if held is not None:
             try:
@@ -250,8 +253,35 @@ class Presence:
                     f"callers are sent to {held.instance.address}, and {self._service} does not "
                     "listen there: let it listen at 0.0.0.0, or specify another host",
                 )
-        taking = "takes calls" if status is Status.UP else "is out of traffic"
-        self._log(INFO, f"{self._service} {held.instance.id} is registered and {taking}")
+        return held
+
+    async def _report(self, held: Registration, status: Status) -> None:
+        """Log whether the instance takes calls, which also depends on operators and rollouts."""
+        name = f"{self._service} {held.instance.id}"
+        if status is not Status.UP:
+            self._log(INFO, f"{name} is registered and is out of traffic")
+            return
+        if not await self._is_disabled(held):
+            self._log(INFO, f"{name} is registered and takes calls")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_KEPT_OUT_S):
+                    await self._changed.wait()
+            if self._changed.is_set() or not await self._is_disabled(held):
+                return
+        self._log(
+            WARNING,
+            f"{name} is registered, but it is disabled and gets no calls. After a drain, run"
+            f" `ss-govern update {name} --enable`; if a rollout keeps its version out, run"
+            f" `ss-govern rollout admit {self._service} VERSION`",
+        )
+
+    async def _is_disabled(self, held: Registration) -> bool:
+        try:
+            listed = await self._registry.get(self._service, group=held.key.group, timeout=_LATE_S)
+        except SsGovernError as error:
+            self._log(DEBUG, f"cannot tell whether {self._service} is disabled: {error}")
+            return False
+        return any(each.id == held.instance.id and not each.enabled for each in listed)
 
 
 def _lacking(delivery: Delivery) -> str:
