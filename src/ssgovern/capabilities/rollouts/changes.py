@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS, DeploymentLedger
-from ssgovern.capabilities.rollouts.deployments.model import NOT_JUDGED, REASONS, Deployment
+from ssgovern.capabilities.rollouts.deployments.model import (
+    JUDGING,
+    NOT_JUDGED,
+    REASONS,
+    WORSE,
+    Deployment,
+)
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
@@ -20,6 +26,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
 
+_SAME_START_MS = 30_000
 _UNSEEN = Deployment(version="", started_ms=0, verdict=NOT_JUDGED, detail=REASONS["no-change"])
 
 
@@ -64,8 +71,9 @@ def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
         elif event.state == "retiring" and rollout.plan.config:
             restore = rollout.plan.config, str(rollout.old_config)
             undo["undo_command"] = command_line(key, "config restore", *restore)
-        elif event.state == "retiring" and (old := "".join(rollout.old_versions[-1:])):
-            options = "--to", old, "--steps", "all"
+        # Of several old versions, the rollout does not know which one served last.
+        elif event.state == "retiring" and len(old := rollout.old_versions) == 1 and old[0]:
+            options = "--to", old[0], "--steps", "all"
             undo["undo_command"] = command_line(key, "rollout start", key.service, options=options)
         yield change.model_copy(update=undo)
 
@@ -77,6 +85,20 @@ def _hides(item: ServiceKey, version: ConfigVersion) -> bool:
     return version.author.startswith(ROLLOUT_AUTHOR) or AWAITING_ROLLOUT in version.audience.labels
 
 
+def deployment_at(
+    deployments: Sequence[Deployment], version: str, time_ms: int, *, is_exact: bool
+) -> Deployment:
+    """Return the deployment that began at a change. A later start may be of other code.
+
+    The time of a first call is not exact: it can be much later than the deployment's.
+    """
+    for each in reversed(deployments):
+        if each.version == version and each.started_ms <= time_ms + _SAME_START_MS:
+            is_restart = is_exact and time_ms > each.started_ms + _SAME_START_MS
+            return _UNSEEN if is_restart and each.verdict not in (JUDGING, WORSE) else each
+    return _UNSEEN
+
+
 async def _judged(cluster: ClusterClient, changes: list[SystemChange]) -> list[SystemChange]:
     ledger, judged = DeploymentLedger(cluster), []
     for change in changes:
@@ -84,14 +106,11 @@ async def _judged(cluster: ClusterClient, changes: list[SystemChange]) -> list[S
         if source in ("start", "first-call") and version:
             key = ServiceKey(change.namespace, change.group, change.service)
             stored = await ledger.read(item_of(key, DEPLOYMENTS))
-            nearest = min(
-                (
-                    each
-                    for each in (stored.deployments if stored else ())
-                    if each.version == version
-                ),
-                key=lambda each: abs(each.started_ms - change.time_ms),
-                default=_UNSEEN,
+            nearest = deployment_at(
+                stored.deployments if stored else (),
+                version,
+                change.time_ms,
+                is_exact=source == "start",
             )
             texts = {"verdict_text": nearest.sentence(), "verdict_text_zh": nearest.sentence(1)}
             change = change.model_copy(update={"verdict": nearest.verdict, **texts})

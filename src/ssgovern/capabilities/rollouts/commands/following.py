@@ -181,7 +181,7 @@ async def follow(client: RolloutClient, target: Target, rollout: Rollout, script
         note(line)
     if rollout.still_serves:
         return EXIT_FAILED
-    if rollout.plan.to in rollout.kept_out:
+    if not {rollout.plan.to, *rollout.old_versions}.isdisjoint(rollout.kept_out):
         note(f"kept out: {wording.kept_out(rollout)}", "dim")
     if not script and (left := wording.waiting(rollout)):
         note(left)

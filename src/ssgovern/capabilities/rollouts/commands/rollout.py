@@ -228,6 +228,7 @@ async def start(
         found = await client.rollout("start", plan)
         if found.is_decided:
             note(f"{wording.title(found)} has already promoted this version")
+            note("warning: nothing is judged now. If the code has changed, give it a new version")
         for warning in wording.warnings(found):
             note(f"warning: {warning}")
         for line in filter(None, (wording.hold(found), wording.readers(found))):
