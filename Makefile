@@ -8,9 +8,10 @@ NODES ?= 1
 DEMO_EXIT ?=
 ARGS ?=
 AREA ?=
+NACOS_JAR ?= nacos-server.jar
 
 .DEFAULT_GOAL := help
-.PHONY: help run test oldest compat soak zoo check lint format sim bench docs site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: help run test oldest compat soak zoo check lint format sim bench figures docs site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
 .PHONY: test-all test-rest test-e2e test-console test-privileged test-release test-sim test-compiled test-java test-site test-image
 
 help: ## Show this list
@@ -101,6 +102,10 @@ sim: venv-dev ## Simulate with many seeds: make sim SEEDS=0-1999
 bench: venv-dev ## Measure against etcd and ZooKeeper, print the table
 	@echo "==> bench: needs an idle machine, and minutes for each case; ARGS='--only NAME' runs one"
 	@$(BIN)/python -m benchmarks $(ARGS)
+
+figures: venv-dev ## Measure the published figures and write their tables: NACOS_JAR=nacos-server.jar
+	@echo "==> figures: needs an idle machine for most of an hour"
+	@$(BIN)/python -m benchmarks.figures --nacos-jar=$(NACOS_JAR)
 
 docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"

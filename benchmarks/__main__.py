@@ -1,4 +1,4 @@
-"""Run the benchmark: `python -m benchmarks [--cluster] [--quick] [--only NAME,...] [--write FILE]`.
+"""Run the benchmark: `python -m benchmarks [--cluster] [--quick] [--only NAME,...] [--json FILE]`.
 
 Progress goes to stderr and the final table to stdout. A run measures either single nodes or
 clusters; naming a cluster case implies `--cluster`.
@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import os
 import platform
-import shlex
 import shutil
 import signal
 import sys
@@ -21,8 +20,9 @@ from pathlib import Path
 import uvloop
 
 from benchmarks import interpreter, plugins, report, security
-from benchmarks.bench import Bench, Case
-from benchmarks.contender import Address, Contender
+from benchmarks.bench import OURS, Bench, Case
+from benchmarks.contender import Contender
+from benchmarks.cpu import describe_machine
 from benchmarks.load import Timing
 from benchmarks.plugins import CLUSTER, NODE
 
@@ -65,7 +65,7 @@ def main() -> int:
         missing=missing,
         value=plugins.VALUE,
         say=say,
-        nacos=arguments.nacos,
+        nacos_jar=arguments.nacos_jar,
     )
     bench.directory.mkdir(parents=True)
     try:
@@ -81,13 +81,12 @@ def main() -> int:
     done = report.Report(
         machine=_machine(bench, cores),
         versions=[f"{c.name} {c.version()}: {c.settings}" for c in bench.contenders],
-        command=shlex.join(["python", "-m", "benchmarks", *sys.argv[1:]]),
         results=results,
     )
     print(report.text(done), end="")
-    if arguments.write is not None:
-        report.write_markdown(done, arguments.write, section.title)
-        say(f"written to {arguments.write}")
+    if arguments.json is not None:
+        versions = [f"{c.name} {c.version()}" for c in bench.contenders if c.name != OURS]
+        report.write_json(results, versions, arguments.json)
     return 0
 
 
@@ -141,9 +140,7 @@ def _arguments() -> argparse.Namespace:
         help=f"rounds of each comparison (default {_ROUNDS}), or repetitions of each fault "
         f"(default {_REPEATS})",
     )
-    parser.add_argument(
-        "--write", type=Path, metavar="FILE", help="put the figures into this Markdown file"
-    )
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures here")
     parser.add_argument(
         "--python",
         default="",
@@ -151,11 +148,10 @@ def _arguments() -> argparse.Namespace:
         help="the interpreter of nodes and load (default: one built with PGO, if installed)",
     )
     parser.add_argument(
-        "--nacos",
-        type=_address,
-        metavar="HOST:PORT",
-        help="the peer of nacos-calls: a disposable Nacos 2 on this machine, without access "
-        "control, started with `taskset -c 0`. Example: 127.0.0.1:8848",
+        "--nacos-jar",
+        type=Path,
+        metavar="FILE",
+        help="the peer of nacos-calls: nacos-server.jar from a release of Nacos 2",
     )
     arguments = parser.parse_args()
     names = {s.title: {case.name for case in s.cases} for s in sections}
@@ -170,13 +166,6 @@ def _arguments() -> argparse.Namespace:
     if not 0 <= arguments.rounds <= _ROUNDS_MAX:
         parser.error(f"--rounds: 1 to {_ROUNDS_MAX}")
     return arguments
-
-
-def _address(text: str) -> Address:
-    host, _, port = text.rpartition(":")
-    if not (host and port.isdecimal()):
-        raise argparse.ArgumentTypeError("give HOST:PORT, such as 127.0.0.1:8848")
-    return host, int(port)
 
 
 def _selected(only: Sequence[str], section: plugins.Section) -> tuple[list[Case], list[Contender]]:
@@ -204,15 +193,6 @@ def _progress(clock: Callable[[], float]) -> Callable[[str], None]:
 
 
 def _machine(bench: Bench, cores: Sequence[int]) -> list[str]:
-    model = next(
-        (
-            line.partition(":")[2].strip()
-            for line in Path("/proc/cpuinfo").read_text().splitlines()
-            if line.startswith("model name")
-        ),
-        platform.machine(),
-    )
-    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     if bench.is_shared:
         place = f"servers and load together on {len(cores)} of them"
     else:
@@ -221,7 +201,7 @@ def _machine(bench: Bench, cores: Sequence[int]) -> list[str]:
     rounds = "a smoke test, figures mean little: " if bench.quick else ""
     rounds += f"median of {bench.rounds} rounds of {bench.timing.measure_s:.0f} s"
     return [
-        f"machine: {model}, {len(cores)} cores, {memory:.0f} GiB; {place}",
+        f"machine: {describe_machine(len(cores))}; {place}",
         f"system: {system}, uvloop {metadata.version('uvloop')}",
         f"measured: {time.strftime('%Y-%m-%d')}, {rounds}; value of {len(bench.value)} bytes",
     ]

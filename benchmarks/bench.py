@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.contender import Address, Contender, Place
+from benchmarks.contender import Contender, Place
 from benchmarks.load import Timing
 from benchmarks.report import NotMeasured, Result
 
@@ -35,8 +35,8 @@ class Bench:
     missing: dict[str, NotMeasured]
     value: bytes
     say: Callable[[str], None]
-    nacos: Address | None = None
-    """The HTTP address of a Nacos server on this machine."""
+    nacos_jar: Path | None = None
+    """The server of a release of Nacos 2."""
 
     @property
     def is_shared(self) -> bool:

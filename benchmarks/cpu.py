@@ -10,6 +10,7 @@ under a second are unreliable.
 import asyncio
 import gc
 import os
+import platform
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -198,3 +199,11 @@ def no_full_collections() -> Iterator[None]:
         yield
     finally:
         gc.set_threshold(young, middle, old)
+
+
+def describe_machine(cores: int) -> str:
+    """Return the processor's model, its number of cores, and the size of the memory."""
+    lines = Path("/proc/cpuinfo").read_text().splitlines()
+    models = (line.partition(":")[2].strip() for line in lines if line.startswith("model name"))
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    return f"{next(models, platform.machine())}, {cores} cores, {memory_gib:.0f} GiB"

@@ -1,20 +1,19 @@
-"""The cost of calls at the Nacos gRPC port, beside a running Nacos server (`--nacos`).
+"""The cost of calls at the Nacos gRPC port, beside a Nacos server (`--nacos-jar`).
 
 Each round uses new names. `benchmarks.company` measures thousands of clients.
 """
 
 import asyncio
 import itertools
-import os
 import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextlib import AsyncExitStack
 from typing import NamedTuple
 
-import psutil
-
 from benchmarks.bench import OURS, Bench, Case
-from benchmarks.contender import HOST, Address, Place, free_port, running
+from benchmarks.company.servers import nacos_server
+from benchmarks.contender import HOST, Address, free_port, running
 from benchmarks.cpu import no_full_collections, process_cpu_s
 from benchmarks.load import LoadError
 from benchmarks.nacos_cases import port_pair
@@ -24,7 +23,7 @@ from benchmarks.report import NotMeasured, Result, humane
 
 _PEER = "Nacos"
 _WRITERS = 64
-_WARM_UP_ROUNDS = 2
+_WARM_UP_ROUNDS = 4
 """A JVM is slow until it has compiled its code."""
 _ROUND_S_MAX = 600.0
 _SETTLE_S, _GONE_S = 1.5, 7.0
@@ -127,13 +126,6 @@ class _Round:
         await asyncio.sleep(_GONE_S)
 
 
-def _peer_at(address: Address) -> _Server:
-    for each in psutil.net_connections("tcp"):
-        if each.status == psutil.CONN_LISTEN and each.laddr[1:] == address[1:] and each.pid:
-            return _Server(address, each.pid)
-    raise LoadError(f"--nacos: no process of yours listens on port {address[1]} of this machine")
-
-
 async def _play(bench: Bench, server: _Server) -> dict[str, float]:
     played = _Round(server, bench.timing.measure_s)
     try:
@@ -161,7 +153,7 @@ async def _measure(bench: Bench, servers: dict[str, _Server]) -> list[Result]:
         results.append(
             Result(
                 f"Nacos port, {_WRITERS} connections: {row}",
-                {OURS: ours, _PEER: peer or NotMeasured("name a running server with --nacos")},
+                {OURS: ours, _PEER: peer or NotMeasured("name its server with --nacos-jar")},
                 wanted=f"not behind {_PEER}",
                 met=None if peer is None else ours.value >= peer.value,
             )
@@ -170,20 +162,23 @@ async def _measure(bench: Bench, servers: dict[str, _Server]) -> list[Result]:
 
 
 async def nacos_calls(bench: Bench) -> list[Result]:
-    """Interleaved rounds against our node and the peer, on the peer's cores."""
-    peers = {_PEER: _peer_at(bench.nacos)} if bench.nacos else {}
-    cores = sorted(os.sched_getaffinity(peers[_PEER].pid)) if peers else bench.server_cores
-    bench.say(f"the servers run on the cores {list(cores)}")
-    place, port = Place(bench.directory / "nacos-calls", cores, bench.load_cores), port_pair()
+    """Interleaved rounds against our node and the peer, on the same core."""
+    place, port = bench.place("nacos-calls"), port_pair()
     argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--nacos-port", str(port)]
     argv += ["--listen-port", str(free_port()), "--http-port", str(free_port())]
 
     async def probe() -> None:
         (await NacosConnection.open((HOST, port), b"naming")).close()
 
-    async with running([*argv, "--data-dir", str(place.directory / "data")], place) as process:
+    argv += ["--data-dir", str(place.directory / "data")]
+    async with running(argv, place) as process, AsyncExitStack() as stack:
         await process.until_serving(probe)
-        return await _measure(bench, {OURS: _Server((HOST, port), process.pid), **peers})
+        servers = {OURS: _Server((HOST, port), process.pid)}
+        if bench.nacos_jar is not None:
+            started = nacos_server(bench.place(_PEER), bench.nacos_jar)
+            [peer] = (await stack.enter_async_context(started)).servers
+            servers[_PEER] = _Server((HOST, peer.ports["nacos"]), peer.processes()[0].pid)
+        return await _measure(bench, servers)
 
 
 CASES = [Case("nacos-calls", nacos_calls)]

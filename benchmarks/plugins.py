@@ -1,9 +1,9 @@
 """The list of benchmark cases and contenders.
 
-A section is a table of its own in the manual: single nodes on one core each, and
-clusters on all cores. To appear in the comparisons, a server of ours has to be a
-`Contender` named `bench.OURS`: it starts in an empty directory (see `contender.running`) and
-builds `ClosedLoop` connections. It then runs in every round.
+There are two sections: single nodes on one core each, and clusters on all cores. To appear in the
+comparisons, a server of ours has to be a `Contender` named `bench.OURS`: it starts in an empty
+directory (see `contender.running`) and builds `ClosedLoop` connections. It then runs in every
+round.
 
 To add rows of our own, add a `Case(name, run)`:
 

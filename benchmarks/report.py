@@ -1,17 +1,15 @@
-"""Formats results as a terminal table, and as Markdown for docs/en/explanation/benchmarks.md.
+"""Formats results as a terminal table, and as JSON for `benchmarks.figures`.
 
 A row has a description, each contender's figure, the target, and notes with supporting evidence.
 """
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
 Unit = Literal["/s", "s", "bytes", "share", ""]
-
-_BEGIN = "<!-- figures of {}: written by make bench, do not edit by hand -->"
-_END = "<!-- end of figures of {} -->"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,11 +70,10 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """All rows of a run, and the details needed to reproduce it."""
+    """All rows of a run, and what it ran on."""
 
     machine: Sequence[str]
     versions: Sequence[str]
-    command: str
     results: Sequence[Result] = field(default_factory=tuple)
 
 
@@ -112,41 +109,29 @@ def text(report: Report) -> str:
     return "\n".join(lines) + "\n"
 
 
-def markdown(report: Report, title: str) -> str:
-    """Return the section for docs/en/explanation/benchmarks.md, between the lines that mark it."""
-    head, rows = _grid(report.results, judged=False)
-    lines = [_BEGIN.format(title), ""]
-    lines.append("| " + " | ".join(head) + " |")
-    lines.append("|---|" + "---:|" * (len(head) - 1))
-    lines += ["| " + " | ".join(row) + " |" for row in rows]
-    lines += ["", f"`{report.command}`: " + "; ".join([*report.machine, *report.versions]) + "."]
-    return "\n".join([*lines, "", _END.format(title), ""])
+def write_json(results: Sequence[Result], versions: Sequence[str], path: Path) -> None:
+    """Write the servers' versions, and each row's measured figures as pairs of value and unit."""
+    rows = {
+        result.what: {
+            name: (figure.value, figure.unit)
+            for name, figure in result.figures.items()
+            if isinstance(figure, Figure)
+        }
+        for result in results
+    }
+    path.write_text(json.dumps({"versions": versions, "rows": rows}, indent=1))
 
 
-def write_markdown(report: Report, path: Path, title: str) -> None:
-    """Replace or append one marked section of a file, leaving the rest unchanged."""
-    section = markdown(report, title)
-    before = path.read_text() if path.exists() else "# Benchmarks\n\n"
-    last_line = _END.format(title)
-    start, end = before.find(_BEGIN.format(title)), before.find(last_line)
-    if start >= 0 and end > start:
-        after = before[end + len(last_line) :].removeprefix("\n")
-        path.write_text(before[:start] + section + after)
-    else:
-        path.write_text(before.rstrip("\n") + "\n\n" + section)
-
-
-def _grid(results: Sequence[Result], *, judged: bool = True) -> tuple[list[str], list[list[str]]]:
-    """Return the table's header and rows; `judged` adds the target columns."""
+def _grid(results: Sequence[Result]) -> tuple[list[str], list[list[str]]]:
+    """Return the table's header and rows."""
     names = _columns(results)
-    head = ["what", *names, "ours ÷ theirs", *(("wanted", "met") if judged else ())]
+    head = ["what", *names, "ours ÷ theirs", "wanted", "met"]
     rows = []
     for result in results:
         figures = [str(result.figures.get(name, "–")) for name in names]
         ratios = ", ".join(f"{ratio:.2f} × {name}" for name, ratio in result.ratios().items())
         met = {True: "yes", False: "no", None: "–"}[result.met]
-        judgement = (result.wanted or "–", met) if judged else ()
-        rows.append([result.what, *figures, ratios or "–", *judgement])
+        rows.append([result.what, *figures, ratios or "–", result.wanted or "–", met])
     return head, rows
 
 

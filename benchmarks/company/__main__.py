@@ -19,13 +19,15 @@ from pathlib import Path
 
 import uvloop
 
-from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun, EventResult
+from benchmarks.bench import OURS
+from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import Company
 from benchmarks.company.real_clients import RealClients
-from benchmarks.company.servers import PROGRAM_ROLES, nacos_server, our_nodes
+from benchmarks.company.servers import PROGRAM_ROLES, nacos_server, nacos_version, our_nodes
 from benchmarks.contender import Place, on_cores
 from benchmarks.cpu import no_full_collections
+from benchmarks.report import Result, write_json
 
 _FILES_PER_CLIENT = 4
 """A Nacos client has two connections, and a port uses at most half of a node's descriptors."""
@@ -50,6 +52,7 @@ def _arguments() -> argparse.Namespace:
     add("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
     add("--real", type=Path, metavar=".compat", help="add the real Nacos clients installed there")
     add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its data and logs")
+    add("--json", type=Path, metavar="FILE", help="also write the figures here")
     asked = parser.parse_args()
     if asked.size < 0.01:
         parser.error("the smallest --size is 0.01")
@@ -67,7 +70,7 @@ def _arguments() -> argparse.Namespace:
     return asked
 
 
-async def _play(asked: argparse.Namespace, place: Place) -> list[EventResult]:
+async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
     if asked.nacos_jar:
         servers = nacos_server(place, asked.nacos_jar)
     else:
@@ -97,7 +100,7 @@ async def _play(asked: argparse.Namespace, place: Place) -> list[EventResult]:
                 print("  the real clients have whole lists, and got a new item", flush=True)
         for task in started:
             task.cancel()
-    return run.results
+    return run
 
 
 def main() -> int:
@@ -108,8 +111,12 @@ def main() -> int:
     # The watchers would report every restart.
     logging.getLogger("ssgovern.client").setLevel(logging.ERROR)
     with on_cores(cores[-1:]), no_full_collections():
-        results = uvloop.run(_play(asked, Place(directory, cores[:1], cores[-1:])))
-    return int(any(each.losses for each in results))
+        run = uvloop.run(_play(asked, Place(directory, cores[:1], cores[-1:])))
+    if asked.json is not None:
+        name = "Nacos" if asked.nacos_jar else OURS
+        rows = [Result(what, {name: figure}) for what, figure in run.figures.items()]
+        write_json(rows, [nacos_version(asked.nacos_jar)] if asked.nacos_jar else [], asked.json)
+    return int(any(each.losses for each in run.results))
 
 
 if __name__ == "__main__":

@@ -20,6 +20,7 @@ from benchmarks.company.plan import COMMON_ITEM, INSTANCES_PER_SERVICE, NAMESPAC
 from benchmarks.company.servers import ServerProcess
 from benchmarks.contender import Place, dying_with_us, on_cores
 from benchmarks.load import LoadError
+from benchmarks.report import Figure
 
 CLIENTS = {
     "nacos": grpc_clients.nacos_grpc,
@@ -73,6 +74,8 @@ class CompanyRun:
     ) -> None:
         """`start` runs a task until the run ends. Losses count until `watch_s` after a fault."""
         self.results: list[EventResult] = []
+        self.figures: dict[str, Figure] = {}
+        """What `benchmarks.figures` publishes. A repeated event replaces its figures."""
         self._company = company
         self._programs = company.programs
         self._fleet = fleet
@@ -97,6 +100,12 @@ class CompanyRun:
             EventResult(event, seconds, cpu_s, load_share, *counts, "; ".join(notes))
         )
         print(self.results[-1], flush=True)
+        self.figures |= {
+            f"{event}: time": Figure(seconds, "s"),
+            f"{event}: CPU time": Figure(cpu_s, "s"),
+            f"{event}: share of a core": Figure(cpu_s / seconds, "share"),
+            f"{event}: lists": Figure(self.results[-1].losses[grpc_clients.LOST_FROM_LIST], ""),
+        }
 
     async def _until(self, missing: Callable[[], int]) -> None:
         fleet, begun_s, shown_s = self._fleet, time.monotonic(), 0.0
@@ -168,7 +177,9 @@ class CompanyRun:
             processes = (
                 each for server in self._installation.servers for each in server.processes()
             )
-            notes.append(f"{sum(each.memory_info().rss for each in processes) >> 20} MB")
+            resident_bytes = sum(each.memory_info().rss for each in processes)
+            notes.append(f"{resident_bytes / 1e6:.0f} MB")
+        self.figures["idle: memory"] = Figure(resident_bytes, "bytes")
 
     async def change(self) -> None:
         """An item changes that 70 % of the Nacos gRPC clients follow."""
@@ -186,6 +197,7 @@ class CompanyRun:
         async with self._measured(event, self._watch_s) as notes:
             await self._until_served()
             notes.append(f"stopping and starting took {down_s:.1f} s more")
+        self.figures[f"{event}: outage"] = Figure(down_s + self.results[-1].seconds, "s")
 
     async def half_core(self) -> None:
         """The same, while a busy loop competes for the servers' core."""

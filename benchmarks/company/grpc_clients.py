@@ -21,6 +21,7 @@ from benchmarks.company.plan import INSTANCES_PER_SERVICE, CompanyProgram, item_
 from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection, text_in
 from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
 
+LOST_FROM_LIST = "lists that lost an instance"
 _REDO_S = 3.0
 
 
@@ -121,7 +122,7 @@ class _NamingClient(_RpcClient):
         service = text_in(message, b"name").rpartition(b"@@")[2]
         size = message.count(b'"healthy":true')
         if size < self._sizes[service]:
-            self._fleet.losses["lists that lost an instance"] += 1
+            self._fleet.losses[LOST_FROM_LIST] += 1
         self._sizes[service] = size
         if size == INSTANCES_PER_SERVICE and service in self._awaited:
             self._awaited.remove(service)

@@ -28,12 +28,14 @@ import httpx
 import psutil
 import uvloop
 
+from benchmarks.bench import OURS
 from benchmarks.company.agents import METRICS_PERIOD_S, PERIOD_S, AgentLoad, Agents
 from benchmarks.company.history import write_history
 from benchmarks.company.plan import NAMESPACES, RECEIVER, Company, CompanyProgram, CompanyService
 from benchmarks.company.servers import COMMAND, Installation, ServerProcess, our_nodes
 from benchmarks.contender import HOST, Place, StartError, free_port, on_cores
 from benchmarks.cpu import no_full_collections
+from benchmarks.report import Figure, Result, write_json
 from ssgovern.api.http.console.query_cache import STILL_WAITING
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS
 from ssgovern.capabilities.rollouts.deployments.model import Deployments
@@ -81,6 +83,8 @@ class MonitoredCompany:
         self.ports = {"http": free_port(), "grpc": free_port()}
         self.late_s: dict[tuple[str, str], float] = {}
         """For each service and alarm that fired, how long after it was due its message came."""
+        self.results: list[Result] = []
+        """What `benchmarks.figures` publishes."""
         self.nodes: Installation
         self.web: httpx.AsyncClient
 
@@ -230,7 +234,10 @@ def _started(stack: AsyncExitStack, argv: Sequence[str], place: Place) -> Server
     return server
 
 
-async def _cost(what: str, load: AgentLoad, seconds: float, *servers: psutil.Process) -> None:
+async def _cost(
+    what: str, load: AgentLoad, seconds: float, *servers: psutil.Process
+) -> dict[str, Figure]:
+    """Print what the load costs each server; return the figures of the last one."""
     before_s = [sum(each.cpu_times()[:2]) for each in servers]
     accepted, began_s = load.counts["accepted"], time.monotonic()
     await asyncio.sleep(seconds)
@@ -244,6 +251,10 @@ async def _cost(what: str, load: AgentLoad, seconds: float, *servers: psutil.Pro
             f"{what}: {rate:,.0f} requests a second, {share:.0%} of a core,"
             f" {1e6 * share / max(rate, 1):.0f} µs a request, at most {peak_mb:,} MB so far"
         )
+    return {
+        "share of a core": Figure(share, "share"),
+        "CPU time for a request": Figure(share / max(rate, 1), "s"),
+    }
 
 
 async def _over_http(run: MonitoredCompany, asked: argparse.Namespace) -> int:
@@ -251,7 +262,8 @@ async def _over_http(run: MonitoredCompany, asked: argparse.Namespace) -> int:
     planted, until_s = run.plant_faults(random.Random(asked.seed)), time.time() + _FAULTS_S_MAX
     async with run.sending([run.ports["http"]]) as load:
         await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
-        await _cost("HTTP", load, 2 * asked.seconds, run.collector)
+        costs = await _cost("HTTP", load, 2 * asked.seconds, run.collector)
+        run.results += [Result(f"HTTP: {what}", {OURS: each}) for what, each in costs.items()]
         while not planted <= run.late_s.keys() and time.time() < until_s:
             await asyncio.sleep(1)
         overview = (await run.time_pages())["Overview"]
@@ -292,13 +304,14 @@ async def _wave(run: MonitoredCompany, asked: argparse.Namespace) -> int:
 async def _beside_peer(run: MonitoredCompany, program: Path, seconds: float) -> None:
     """VictoriaLogs accepts only logs, so both servers receive only those."""
     async with run.sending([run.ports["http"]], signals=["logs"]) as load:
-        await _cost("Only logs", load, seconds, run.collector)
+        ours = await _cost("Only logs", load, seconds, run.collector)
     async with AsyncExitStack() as stack:
         argv = [str(program), f"-httpListenAddr={HOST}:{(port := free_port())}"]
         peer = _started(stack, argv, run.place.member(3))
         await asyncio.sleep(1)
         async with run.sending([port], signals=["logs"], prefix="/insert/opentelemetry") as load:
-            await _cost("Only logs, VictoriaLogs", load, seconds, *peer.processes())
+            theirs = await _cost("Only logs, VictoriaLogs", load, seconds, *peer.processes())
+    run.results += [Result(f"logs: {e}", {OURS: ours[e], "VictoriaLogs": theirs[e]}) for e in ours]
 
 
 async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int]) -> int:
@@ -332,6 +345,8 @@ async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int])
             run.agents = Agents(Company(2 * asked.size), run.started_s - 1)
             async with run.sending([run.ports["http"], ports["http"]]) as load:
                 await _cost("Twice the load on two", load, asked.seconds, run.collector, second)
+    if asked.json is not None:
+        write_json(run.results, [], asked.json)
     return missed
 
 
@@ -353,6 +368,7 @@ def main() -> int:
     add("--seed", type=int, default=random.randrange(10_000), help="chooses the faulty services")
     add("--victorialogs", type=lambda text: Path(text).resolve(), help="the program victoria-logs")
     add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its logs and pages")
+    add("--json", type=Path, metavar="FILE", help="also write the figures here")
     asked, cores = parser.parse_args(), sorted(os.sched_getaffinity(0))
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

@@ -3,10 +3,12 @@
 import asyncio
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
 import time
+import zipfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -208,6 +210,8 @@ async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
     argv = ["java", "-Xms2g", "-Xmx2g", *(f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in opened)]
     argv += ["-Dnacos.standalone=true", f"-Dnacos.home={own.directory}"]
     argv += [f"-Duser.home={own.directory}", f"-Dnacos.server.ip={HOST}"]
+    # On a slow core, its embedded database needs more than the default of 3 s to open.
+    argv += ["-Ddb.pool.config.connectionTimeout=60000"]
     argv += ["-jar", str(jar.resolve()), f"--server.port={port}", f"--server.address={HOST}"]
     server = ServerProcess(argv, own, {"nacos": port})
     async with _running(Installation(place.directory, [server])) as running:
@@ -216,3 +220,10 @@ async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
             while "Nacos started successfully" not in server.log.read_text(errors="replace"):
                 await asyncio.sleep(0.5)
         yield running
+
+
+def nacos_version(jar: Path) -> str:
+    """Return the name and version of the server in `nacos-server.jar`."""
+    with zipfile.ZipFile(jar) as archive:
+        [version] = re.findall(r"/nacos-core-(.+)\.jar", "\n".join(archive.namelist()))
+    return f"Nacos {version}"

@@ -1,0 +1,1 @@
+"""The published figures: one run measures them, and the documents' tables come from its result."""

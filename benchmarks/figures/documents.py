@@ -1,0 +1,35 @@
+"""The files of the published figures: the plan, the stored result, and the documents."""
+
+import tomllib
+from pathlib import Path
+from typing import TypedDict, cast
+
+from benchmarks.figures import tables
+
+ROOT = Path(__file__).resolve().parents[2]
+RESULT = Path(__file__).with_name("result.json")
+
+
+class Plan(TypedDict):
+    """The content of `rows.toml`."""
+
+    steps: dict[str, list[str]]
+    group: list[tables.Group]
+
+
+PLAN = cast("Plan", tomllib.loads(Path(__file__).with_name("rows.toml").read_text("utf-8")))
+
+
+def rendered(run: tables.StoredRun) -> dict[Path, str]:
+    """Return the text that each document should have. Raises MissingFigureError."""
+    groups = PLAN["group"]
+    lines = {
+        "README.md": tables.readme_table(groups, run, "en"),
+        "README.zh-CN.md": tables.readme_table(groups, run, "zh"),
+        "docs/en/explanation/benchmarks.md": tables.page_table(groups, run, "en"),
+        "docs/zh/explanation/benchmarks.md": tables.page_table(groups, run, "zh"),
+    }
+    return {
+        ROOT / name: tables.with_table((ROOT / name).read_text("utf-8"), table)
+        for name, table in lines.items()
+    }
