@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from pathlib import Path
 
-from support.clusters import Cluster, until_status
+from support.clusters import Cluster, is_whole, until_status
+from support.forked import run_forked
 
+import ssgovern
 from ssgovern.health.placement import health_of
 
 
@@ -27,3 +30,29 @@ def test_the_candidates_that_are_missing_are_named(tmp_path: Path) -> None:
         cluster.kill()
     others = [f"{n} ({cluster.nodes[n].address})" for n in (2, 3)]
     assert said == f"not founded yet, candidates {', '.join(others)} missing"
+
+
+def test_a_wiped_candidate_does_not_speak_for_the_cluster(tmp_path: Path) -> None:
+    """Regression: `cluster status` said "not founded yet" while the other two nodes served."""
+    cluster = Cluster(tmp_path, 3)
+    wiped = cluster.nodes[2]
+
+    async def wipe() -> None:
+        async with cluster.connect() as registry:
+            await until_status(registry, is_whole(3))
+        wiped.kill()
+        shutil.rmtree(wiped.data_dir)
+        wiped.start()
+        async with ssgovern.connect(wiped.address, timeout=60.0) as registry:
+            await until_status(registry, lambda status: bool(status.awaited))
+
+    cluster.start()
+    try:
+        asyncio.run(wipe())
+        # The command begins at a random address.
+        for _ in range(6):
+            done = run_forked("cluster", "status", "-s", f"{wiped.address},{cluster.addresses[0]}")
+            assert done.returncode == 0, done.stderr
+            assert "not founded" not in done.stdout
+    finally:
+        cluster.kill()

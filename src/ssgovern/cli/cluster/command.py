@@ -32,6 +32,7 @@ from ssgovern.cli.cluster.view import (
     status_document,
 )
 from ssgovern.cli.connection import connected
+from ssgovern.cli.doctor import reaching
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, print_facts, print_json, print_table, visible
@@ -83,11 +84,20 @@ async def status_(target: Target) -> int:
     """Show the cluster's health, and what to do if something is wrong."""
     async with connected(target) as registry:
         found, health = await examine(registry)
+    if not found.nodes and (members := await _members_among(target)):
+        # A node that has lost its data knows of no cluster, although the other nodes may serve.
+        async with connected(dataclasses.replace(target, server=",".join(members))) as registry:
+            found, health = await examine(registry)
     if target.json:
         print_json(status_document(found, health))
     else:
         show_status(found, health)
     return EXIT_OK
+
+
+async def _members_among(target: Target) -> list[str]:
+    reached = await reaching.reach_all(target, reaching.given_addresses(target))
+    return [each.address for each in reached if not each.failed and each.cluster_id]
 
 
 def show_status(found: ClusterStatus, health: Health) -> None:
