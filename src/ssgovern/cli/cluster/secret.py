@@ -155,6 +155,8 @@ def next_step(nodes: Sequence[NodeSecrets]) -> RotationStep:
         f"Step 2 of 2: all nodes that answer accept the new secret, {new}.",
         f"Remove the old one, {old}, from {_named(keeping)}:",
         *_by_place(keeping, "cat new.secret > {file}", 'secret = "NEW"'),
+        "Nacos clients keep their earlier logins for five hours. Until then, a new or restored",
+        "node accepts them only if you copy the file ticket-keys into its data directory.",
     )
     return RotationStep("remove", _ids(keeping), (*lines, *_unreachable_note(away)))
 
