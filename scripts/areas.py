@@ -40,7 +40,8 @@ AREAS = {
     "cluster": "cluster|controller|raft|replication|founding|upgrade|doctor|health|regressions",
     "bridges": "migrate|kubernetes|sites",
     "simulator": "sim",
-    "packaging": "install|image|release.py|extras|extension|new_registry|tutorials|unit/test_",
+    "packaging": "install|image|release.py|extras|extension|new_registry|tutorials|unit/test_"
+    "|figures",
 }
 
 

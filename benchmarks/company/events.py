@@ -144,6 +144,8 @@ class CompanyRun:
                 await installation.apply_rules(self._company)
                 for namespace in NAMESPACES:
                     self._start(self._watch(namespace))
+            # Nacos's database fails concurrent inserts while its tables are empty.
+            await grpc_clients.publish(self._fleet, firsts[0], [COMMON_ITEM], 0)
             async with asyncio.TaskGroup() as tasks:
                 for namespace in NAMESPACES:
                     own = [each for each in firsts if each.service.namespace == namespace]

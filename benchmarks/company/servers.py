@@ -210,8 +210,9 @@ async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
     argv = ["java", "-Xms2g", "-Xmx2g", *(f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in opened)]
     argv += ["-Dnacos.standalone=true", f"-Dnacos.home={own.directory}"]
     argv += [f"-Duser.home={own.directory}", f"-Dnacos.server.ip={HOST}"]
-    # On a slow core, its embedded database needs more than the default of 3 s to open.
+    # Its embedded database opens slowly, and fails concurrent inserts while it allocates ids.
     argv += ["-Ddb.pool.config.connectionTimeout=60000"]
+    argv += ["-Dderby.language.sequence.preallocator=1000000"]
     argv += ["-jar", str(jar.resolve()), f"--server.port={port}", f"--server.address={HOST}"]
     server = ServerProcess(argv, own, {"nacos": port})
     async with _running(Installation(place.directory, [server])) as running:
