@@ -5,20 +5,20 @@ Run install.py, install_spring.py and install_spring_config.py first, whose libr
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
 from pages import INSTALLED, ROOT
 
-from ssgovern.version import __version__
-
 SOURCES, BUILT = Path(__file__).parent / "faults", INSTALLED / "faults"
+_STARTER = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
 _COMMANDS = f"""
 mvn -q -B dependency:copy-dependencies -DoutputDirectory=lib -DexcludeGroupIds=ch.qos.logback
 javac -proc:none -nowarn -cp 'lib/*' -d classes Clients.java
 cp -r ../spring-config/boot3/lib spring && rm spring/spring-cloud-starter-bootstrap-*
-cp '{ROOT}/java/target/ss-govern-spring-boot-starter-{__version__}.jar' spring
+cp '{ROOT}/java/target/ss-govern-spring-boot-starter-{_STARTER}.jar' spring
 javac -proc:none -nowarn -cp 'spring/*' -d classes SpringClients.java
 cd ../go && go build -buildvcs=false -o ../faults/nacos-go ../faults/nacos.go
 """
