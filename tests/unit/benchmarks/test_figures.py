@@ -1,0 +1,43 @@
+"""The published tables come from the stored result."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from benchmarks.figures import documents, tables
+
+ROW = tables.Row(step="s", title=".*: rate", peers=["etcd"], en="Writes", zh="写入")
+
+
+def test_the_documents_show_the_stored_result() -> None:
+    """No table was edited by hand, and the result has a figure for every row and peer."""
+    stored = json.loads(documents.RESULT.read_text("utf-8"))
+    for path, text in documents.rendered(stored).items():
+        assert path.read_text("utf-8") == text, "run: python -m benchmarks.figures --stored"
+
+
+@pytest.mark.parametrize(
+    ("ours", "cells"), [(500.0, "500/s | etcd: 2,000/s (0.25 ×)"), (0.0, "0/s | etcd: 2,000/s")]
+)
+def test_a_row_shows_its_peer_and_the_factor(ours: float, cells: str) -> None:
+    """The factor is ours divided by the peer's, and an undeclared peer is left out."""
+    figures: tables.Figures = {"x": (1.0, "/s"), "etcd": (2000.0, "/s"), "ss-govern": (ours, "/s")}
+    run = tables.StoredRun(
+        version="1", commit="abc", date="d", machine="m", versions=[], steps={"s": {}}
+    )
+    run["steps"]["s"]["3 nodes: rate"] = figures
+    lines = list(tables.page_table([tables.Group(en="G", zh="组", row=[ROW])], run, "en"))
+    assert f"| Writes | {cells} | `s` |" in lines
+    assert "commit abc" in lines[-1]
+
+
+@pytest.mark.parametrize(
+    ("titles", "reason"),
+    [([], "0 results"), (["a: rate", "b: rate"], "2 results"), (["a: rate"], "etcd was not")],
+)
+def test_a_missing_or_ambiguous_figure_is_an_error(titles: list[str], reason: str) -> None:
+    """A row is never published without its peer, or from the wrong result."""
+    with pytest.raises(tables.MissingFigureError, match=reason):
+        tables.figures_of(ROW, {title: {"ss-govern": (1.0, "/s")} for title in titles})
