@@ -13,6 +13,7 @@ NAME_CHARS_MAX = 512
 NAMES_CACHED_MAX = 16_384
 """Size of each cache of what is derived from a service's name, such as its shard."""
 NAME_BYTES_MAX = 4 * NAME_CHARS_MAX
+"""Size of the longest name in UTF-8. It also bounds page tokens and the patterns in grants."""
 INSTANCE_ID_CHARS_MAX = 1024
 """Length of an instance id. The limit is generous because other registries build ids from cluster,
 group and service names.
@@ -36,11 +37,13 @@ Shards use this limit and `METADATA_PAIRS_MAX` when they apply an update, so cha
 new apply version.
 """
 METADATA_VALUE_BYTES_MAX = INSTANCE_BYTES_MAX
+"""Size of one value in an instance's metadata. A larger value is rejected."""
 INSTANCE_BYTES_DEFAULT = 128 << 10
 """The default of that setting. It fits a Dubbo interface with over a thousand methods."""
 INSTANCE_BYTES_SMALL = 16 << 10
 """The lowest value of that setting. The compiled hot path leaves larger instances to Python."""
 CLIENT_NAME_BYTES_MAX = 128
+"""Size of a client's name. The name of a node or a machine may have this many characters."""
 
 HOSTS_WARNED_MAX = 1_000
 """The size of a node's list of instances for which it has already logged a warning.
@@ -51,6 +54,7 @@ warning for the same instance.
 
 # --- messages -----------------------------------------------------------------------------
 FRAME_HEADER_BYTES = 12
+"""Size of a frame's header, as counted in the bytes that a node sends to other nodes."""
 FRAME_BODY_BYTES_MAX = 1 << 20
 """The largest frame body accepted. A node sends at most `FRAME_CHUNK_BYTES`."""
 HELLO_FRAME_BODY_BYTES_MAX = 64 << 10
@@ -68,12 +72,15 @@ four for UTF-8 and one for the encoding's overhead.
 MESSAGE_BYTES_MAX = 256 << 20
 """The largest multi-frame message that a client accepts."""
 REGISTER_BATCH_MAX = 1000
+"""Registrations in one request. A request with more fails with `LimitExceededError`."""
 LIST_PAGE_MAX = 1000
+"""Entries in one page of a listing, such as of namespaces or configuration items."""
 LIST_SCAN_MAX = 20_000
 """How many names a node examines for one page of a listing. At the limit, it returns the page even
 if the page is not full.
 """
 FIND_PAGE_MAX = 200
+"""Instances in one page of a search. A larger page size is reduced to this."""
 FIND_SCAN_MAX = 10_000
 """How many instances a node examines for one page of a search; that takes a few milliseconds. A
 page always covers at least one whole service, even if the service has more instances.
@@ -83,8 +90,8 @@ page always covers at least one whole service, even if the service has more inst
 INSTANCES_PER_SERVICE_MAX = 100_000
 """Instances of one service. An instance that several processes register counts once for each.
 
-At this limit or the next, the node rejects new instances and larger metadata, but existing
-instances can still register again.
+At this limit or at `SERVICE_BYTES_MAX`, the node rejects new instances and larger metadata, but
+existing instances can still register again.
 """
 SERVICE_BYTES_MAX = 60 << 20
 """The total size of a service's registrations, limited so that its instance list fits into one
@@ -97,6 +104,7 @@ LEASE_TTL_MS_MIN = 2_000
 LEASE_TTL_MS_MAX = 3_600_000
 """The longest time to live of a lease."""
 LEASE_TTL_MS_DEFAULT = 15_000
+"""The time to live of a lease if the client does not set one."""
 RENEWALS_MAX = 1_000
 """Leases renewed with one request."""
 ADMIN_STATES_PER_SERVICE_MAX = 10_000
@@ -106,16 +114,15 @@ no longer registered is evicted.
 DECISION_KEPT_MS = 7 * 24 * 3_600_000
 """How long an instance's operator overrides are kept after the instance is removed."""
 LOST_REMOVALS_MAX = 1_000
+"""Removals after which the scan for long-unhealthy persistent instances ends one step."""
 LOST_CHECKS_MAX = 2_000
-"""A scan removes persistent instances that have been unhealthy for a long time. These limits bound
-one step of that scan.
-
-A step removes at most `LOST_REMOVALS_MAX` instances, and examines at most `LOST_CHECKS_MAX`.
-"""
+"""Instances examined in one step of the scan that removes long-unhealthy persistent instances."""
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. At the limit, a new owner evicts the oldest owner."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
+"""Subscriptions of one session. Further ones fail with `LimitExceededError`."""
 SERVICES_PER_PATTERN_MAX = 100_000
+"""Services that a pattern may match on one node. Subscribing to a wider pattern fails."""
 HISTORY_CHANGES_PER_SHARD = 512
 """How many changes each shard keeps for subscribers that resume.
 
@@ -168,18 +175,21 @@ SNAPSHOT_CACHE_BYTES = 32 << 20
 
 # --- monitoring ---------------------------------------------------------------------------
 CHART_PERIOD_MS = 2_000
+"""The time that one point covers in the console's charts of node activity."""
 CHART_PERIODS_MAX = 150
 """How many periods of chart data a node keeps. Together they cover five minutes."""
 EVENTS_MAX = 10_000
+"""Instance events in a node's history. Beyond it, the oldest are dropped."""
 EVENTS_BYTES_MAX = 12 << 20
-"""Limits on a node's history of instance events. The first bounds the number of events, and the
-second the total size of the instances in them.
-"""
+"""Total size of the instances in a node's history of instance events."""
 CLUSTER_EVENTS_MAX = 1_000
+"""Cluster events (the controller's decisions) that a node keeps. The oldest is dropped first."""
 CLUSTER_EVENT_CHARS_MAX = 512
 """Length of a cluster event's description. Longer descriptions are truncated."""
 EVENTS_PAGE_MAX = 500
+"""The most events that one request returns."""
 EVENTS_WAIT_MS_MAX = 30_000
+"""The longest that a request waits for a new event. A longer wait is reduced to this."""
 EVENTS_POLL_MS = 100
 """Polling interval for requests that wait for an event."""
 EVENTS_WAITING_MAX = 324
@@ -187,9 +197,11 @@ EVENTS_WAITING_MAX = 324
 the clients. Further requests fail with `OverloadedError`.
 """
 EVENT_FIELDS_MAX = 32
+"""Changed fields or names that one event lists. The rest are left out."""
 EVENT_VALUE_CHARS_MAX = 200
 """Length of an old or new value in an event."""
 SESSIONS_PAGE_MAX = 1_000
+"""Sessions in one page of a listing."""
 SESSIONS_SCAN_MAX = 5_000
 """How many sessions a node examines for one page of a listing. At the limit, it returns the page
 even if the page is not full.
@@ -212,17 +224,15 @@ CONNECTIONS_MAX = 100_000
 REJECTIONS_LOG_MS = 60_000
 """Minimum interval between log lines about rejected connections."""
 HELLO_TIMEOUT_MS = 5_000
+"""How long a new connection has to send its hello before the node closes it."""
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
 """Uncommitted requests per connection. Further requests fail with `OverloadedError`."""
 CLIENT_READ_BUDGET_BYTES = 256 << 10
 """How much client input a node reads per iteration of the event loop. Further reads are queued."""
 CLIENT_READ_UNCOMMITTED_MAX = 4_096
+"""With more uncommitted entries than this, a node pauses queued reads to slow its clients."""
 CLIENT_READ_PAUSE_MS_MAX = 1_000
-"""Backpressure on client input.
-
-While more than `CLIENT_READ_UNCOMMITTED_MAX` entries are uncommitted, the node pauses queued reads
-for up to `CLIENT_READ_PAUSE_MS_MAX` after each iteration of the event loop.
-"""
+"""The longest pause of queued reads per loop iteration, above `CLIENT_READ_UNCOMMITTED_MAX`."""
 CLIENT_READ_FREE_BYTES = 512
 """A read up to this size, such as a heartbeat or a single request, is never queued."""
 PARKING_HEARTBEATS_PER_S_MIN = 100
@@ -231,22 +241,20 @@ PARKING_HEARTBEATS_PER_S_MIN = 100
 See `api.native.parking`.
 """
 PARKED_AFTER_READS = 2
+"""After this many idle reads in a row, a node parks a connection: it reads it only at intervals."""
 PARKED_AFTER_READS_MAX = 64
-"""A connection is parked after `PARKED_AFTER_READS` idle reads in a row.
+"""The most idle reads in a row that a node requires before it parks a connection.
 
-Whenever parking has delayed one of the connection's requests, the required number of idle reads
-doubles, up to `PARKED_AFTER_READS_MAX`. So a client that sends a request every few seconds soon
-stops being parked.
+The required number starts at `PARKED_AFTER_READS`, and doubles whenever parking has delayed one of
+the connection's requests. So a client that sends a request every few seconds soon stops being
+parked.
 """
 PARKED_HEARTBEATS_PER_POLL = 14
+"""A node aims to read its parked (idle) connections each time this many heartbeats arrive."""
 PARKED_POLL_MS_MIN = 10
+"""The shortest interval between two reads of a node's parked (idle) connections."""
 PARKED_POLL_MS_MAX = 60
-"""How often a node reads its parked connections.
-
-The interval is the time that it takes for `PARKED_HEARTBEATS_PER_POLL` heartbeats to arrive, but no
-less than the minimum and no more than the maximum. A request waits in a parked socket for up to
-this interval.
-"""
+"""The longest interval between reads of parked (idle) connections. A request may wait as long."""
 PARKED_POSTPONED_MS_MAX = 200
 """While a node pushes a change to more than `FAN_OUT_SLICE` subscribers, it postpones reading its
 parked (idle) connections. This is the longest that it postpones them.
@@ -255,13 +263,13 @@ The node also limits this time to a fifth of the heartbeat interval, so that nei
 connection takes the other for dead.
 """
 UNCOMMITTED_ENTRIES_MAX = 65_536
+"""Uncommitted log entries per node. Further writes fail with `OverloadedError`."""
 UNCOMMITTED_BYTES_MAX = 64 << 20
-"""Uncommitted entries and bytes per node. Writes beyond either limit fail with
-`OverloadedError`.
-"""
+"""Total size of a node's uncommitted log entries. Further writes fail with `OverloadedError`."""
 BATCH_ENTRIES_MAX = 1024
+"""Entries in one write to the log, or in one message to a replica. The rest go into the next."""
 BATCH_BYTES_MAX = 8 << 20
-"""Entries and bytes in one write to the log."""
+"""Total size of the entries in one write to the log. The rest wait for the next write."""
 MAP_UPDATES_KEPT_MAX = 64
 """How many encoded updates of the shard map a node caches until the map changes.
 
@@ -291,6 +299,7 @@ APPLIED_PER_MESSAGE_MAX = 1_000
 APPLIED_CHANGES_MAX = 1_024
 """The number of services for which a node remembers the times of recent commits."""
 APPLIED_CHANGES_PER_SERVICE_MAX = 16
+"""Recent changes of one service whose times a node remembers, to measure subscribers' lag."""
 APPLIED_SCAN_MAX = 20_000
 """The most subscribers that a node examines in one metrics scrape to find the maximum lag."""
 APPLIED_DEPARTED_MS = 5_000
@@ -306,12 +315,14 @@ places are divided fairly among the clients.
 Further requests fail with `OverloadedError`.
 """
 AWAIT_APPLIED_MS_MAX = 30_000
+"""The longest that one request to a node waits until subscribers have applied a change."""
 AWAIT_APPLIED_NAMED_MAX = 20
 """The most subscribers that are listed by name when a wait for subscribers ends.
 
 The rest are only counted.
 """
 SUBSCRIBERS_PAGE_MAX = 1_000
+"""Subscribers in one page of a listing. A larger page size is reduced to this."""
 WORKER_QUEUE_MAX = 72
 """How many texts may wait to be parsed or compared in the worker process. These places are divided
 fairly among the clients.
@@ -357,11 +368,13 @@ connection first, a request in flight could be lost, and the balancer would answ
 HTTP_LINGER_MS = 1_000
 """How long input is discarded before closing, so that the client can read the error response."""
 HTTP_LINGER_BYTES_MAX = 8 << 20
+"""How much input is discarded after an error response. Beyond it, the connection is aborted."""
 HTTP_STOP_MS = 2_000
 """Grace period for running requests at shutdown."""
 HTTP_PAGE_MAX = 1_000
 """Services or instances in one page of a response."""
 HTTP_PAGE_DEFAULT = 100
+"""Results in one page of a response if the request does not set a page size."""
 HTTP_QUERY_PAIRS_MAX = 32
 """Parameters in a request's query."""
 HTTP_FORWARD_MS = 8_000
@@ -434,6 +447,7 @@ HTTP_LOGINS_MAX = 10_000
 HTTP_LOGINS_PER_USER_MAX = 1_000
 """Logins per user; a new one evicts that user's oldest."""
 HTTP_LOGIN_BYTES_MAX = 4 << 10
+"""Size of a submitted login form. A larger form is rejected."""
 HTTP_LOGIN_FAILURES_MAX = 5
 """Consecutive failed logins of one user from one address before throttling starts."""
 HTTP_LOGIN_FAILURES_WIDE_MAX = 100
@@ -459,7 +473,9 @@ HTTP_LOGIN_ATTEMPTS_MAX = 10_000
 SIGN_ON_MS = 10 * 60_000
 """How long a person may take at the provider of single sign-on."""
 SIGN_ON_PROVIDER_MS = 15_000
+"""Timeout of one exchange with the provider of single sign-on. After it, the login fails."""
 SIGN_ON_ANSWER_BYTES_MAX = 1 << 20
+"""Size of one response from the provider of single sign-on. A larger one fails the login."""
 SIGN_ONS_MAX = 32
 """Exchanges with the provider at the same time. Anybody can start one."""
 
@@ -484,11 +500,17 @@ REACHES_KEPT_MAX = 64
 access patterns (`Reach`).
 """
 ACCESS_NAME_BYTES_MAX = 64
+"""Size of the name of a user or a role. A longer name from single sign-on is truncated."""
 ACCESS_NOTE_BYTES_MAX = 256
+"""Size of a token's note. A longer note is rejected."""
 ACCESS_PASSWORD_BYTES_MAX = 256
+"""Size of a password. A longer password is rejected."""
 ACCESS_PASSWORD_CHARS_MIN = 10
+"""The fewest characters in a new password. A shorter password is rejected."""
 ACCESS_PASSWORD_HASH_BYTES_MAX = 256
+"""Size of a user's stored password hash. A longer hash is rejected."""
 ACCESS_TOKEN_BYTES_MAX = 256
+"""Size of the token that a client presents. A longer token is rejected as invalid."""
 ACCESS_TOKEN_LIFE_MS_MAX = 100 * 366 * 24 * 3_600_000
 """The longest lifetime of a token that expires. It keeps expiry dates within the range that clients
 can display.
@@ -499,26 +521,30 @@ AUDIT_ENTRIES_KEPT = 2_000
 Failures of unauthenticated callers are kept in a separate list of the same size.
 """
 AUDIT_PAGE_MAX = 500
+"""Audit entries in one page of a response."""
 AUDIT_TEXT_CHARS_MAX = 512
+"""Length of one text in an audit entry, such as an old or new value. Longer texts are cut."""
 AUDIT_FIELDS_MAX = 32
+"""Changed fields that one audit entry lists. The rest are left out."""
 AUDIT_LIMITED_PER_MINUTE = 1_200
 """The most failed or unauthenticated requests that are audited per minute.
 
 Further ones are only counted.
 """
 AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE = 300
+"""Failed or unauthenticated requests audited per address and minute. More are only counted."""
 AUDIT_WAITING_MAX = 4_096
 """Entries queued for writing, per audit file; further ones are dropped and counted."""
 AUDIT_FILE_BYTES = 8 << 20
+"""Size at which an audit file is rotated."""
 AUDIT_FILES_KEPT = 8
+"""Files kept of each audit log, including the current one. Rotation deletes the oldest."""
 AUDIT_READ_BYTES = 1 << 20
 """How much of the newest audit file is loaded at startup."""
 TOKEN_SESSION_IDS_MAX = 10_000
+"""Session ids that a report of token usage lists in total. The rest are only counted."""
 TOKEN_SESSION_IDS_EACH_MAX = 100
-"""The most session ids that a report of token usage lists, in total and per token.
-
-The rest are only counted.
-"""
+"""Session ids that a report of token usage lists per token. The rest are only counted."""
 ACCESS_COMMANDS_MAX = 16
 """How many changes to users, tokens and roles may be queued on one node. Further requests fail with
 `OverloadedError`.
@@ -538,6 +564,7 @@ CONSOLE_PERIOD_MS_MAX = 10_000
 other nodes respond slowly.
 """
 CONSOLE_TIMEOUT_MS = 2_000
+"""Timeout of a query that the console sends to a node."""
 CONSOLE_RENDER_WAIT_MS = 150
 """How long a page waits for other nodes before rendering; late data arrives as an update."""
 CONSOLE_STREAMS_MAX = 72
@@ -559,11 +586,13 @@ CONSOLE_DRAIN_MS = 20_000
 
 # --- client -------------------------------------------------------------------------------
 CLIENT_IN_FLIGHT_MAX = 4096
+"""Requests that one client may have in flight. Further requests wait."""
 CLIENT_CHANGES_QUEUED_MAX = 1024
 """Unread changes queued per subscription; older ones are merged."""
 CLIENT_EVENTS_QUEUED_MAX = 2_000
 """Unread events queued per feed; fetching pauses while the queue is full."""
 CLIENT_CACHE_BYTES_MAX = 256 << 20
+"""Size of a client's cache on disk. A list that does not fit is not saved, with a warning."""
 
 # --- storage ------------------------------------------------------------------------------
 DESCRIPTORS_SPARED = 64
@@ -577,9 +606,11 @@ with an error if its descriptor is one of this many highest numbers that the pro
 DESCRIPTORS_LOG_MS = 60_000
 """Minimum interval between log lines about descriptor exhaustion."""
 WAL_SEGMENT_BYTES = 64 << 20
+"""The default of `storage.segment_bytes`, the size at which the WAL begins a new file."""
 WAL_RESERVE_BYTES = 4 << 20
 """Preallocation step of the WAL."""
 WAL_RECORD_BYTES_MAX = 1 << 20
+"""Size of the body of one WAL record. A larger entry fails with `LimitExceededError`."""
 EPOCH_MAX = (1 << 32) - 2
 """The highest epoch or Raft term. Both are stored in 32 bits, and the limit leaves room to add 1
 without an overflow.
@@ -587,6 +618,7 @@ without an overflow.
 REVISION_MAX = (1 << 63) - 1
 """The highest revision, index or offset accepted, so that none overflows the disk format."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
+"""Target size of the pieces into which a snapshot is split."""
 BACKUP_PIECE_BYTES_MAX = 64 << 20
 """Size of one piece of a backup, which is either the manifest or a chunk of a shard's state."""
 BACKUP_READS_MAX = 16
@@ -659,7 +691,9 @@ METADATA_PUSHED_BYTES_MAX = 256 << 10
 
 # --- the cluster's metadata log -----------------------------------------------------------
 RAFT_TICK_MS = 100
+"""Interval of Raft's clock, in whose ticks heartbeats and election timeouts are counted."""
 RAFT_APPENDS_IN_FLIGHT_MAX = 16
+"""Unacknowledged appends from the Raft leader to one follower. Further entries wait."""
 RAFT_MESSAGE_BYTES_MAX = 128 << 10
 """Size of the entries or the snapshot piece in one Raft message."""
 METADATA_ENTRY_BYTES_MAX = 256 << 10
@@ -671,11 +705,13 @@ Further requests fail with `OverloadedError`.
 METADATA_UNRESOLVED_MS = 3_000
 """How long a deposed leader waits to learn whether its last append committed."""
 METADATA_LOG_ENTRIES_MAX = 2_000
+"""The metadata log is compacted into a snapshot after this many new entries."""
 METADATA_LOG_BYTES_MAX = 8 << 20
-"""The metadata log is compacted into a snapshot when it exceeds either of these two limits."""
+"""The metadata log is compacted into a snapshot when its new entries reach this size."""
 METADATA_LOG_ENTRIES_KEPT = 500
 """Entries that stay in memory after a snapshot covers them, for followers that lag slightly."""
 METADATA_SEGMENT_BYTES = 4 << 20
+"""Size at which the metadata log begins a new file."""
 METADATA_RETRY_MS = 500
 """Pause before writing again to a disk that was full."""
 
@@ -697,17 +733,21 @@ PEER_CANDIDATES_MAX = 16
 PROCESS_ID_STEP = 10_000
 """Process n of a machine has the node id `n * PROCESS_ID_STEP + node.id`."""
 PEER_PING_MS = 500
+"""Interval of the pings on a link to another node."""
 PEER_SILENT_PINGS_MAX = 4
 """A node reconnects a link after this many pings in a row without any activity from the peer."""
 PEER_SILENCE_MS = 3_000
 """The node that accepted a link aborts it after this much silence."""
 PEER_DIAL_TIMEOUT_MS = 1_000
+"""Timeout of one attempt to open a connection to another node."""
 HOSTS_REMEMBERED_MAX = 1_024
 """How many host names have their addresses cached, for use when a DNS lookup is slow."""
 PEER_HELLO_TIMEOUT_MS = 2_000
+"""Timeout of the handshake on a connection that this node has opened to another node."""
 PEER_PROBE_BYTES = 10_000
 """The padding of a ping that tests a path with full-size packets. It exceeds a jumbo frame."""
 PEER_PROBE_TIMEOUT_MS = 1_000
+"""Timeout of the ping that tests the path to another node with full-size packets."""
 PEER_REDIAL_MS = 200
 """The longest pause before a link that was lost is dialled again."""
 PEER_REFUSED_PAUSE_MS = 2_000
@@ -715,6 +755,7 @@ PEER_REFUSED_PAUSE_MS = 2_000
 
 # --- TLS ----------------------------------------------------------------------------------
 TLS_HANDSHAKE_MS = 5_000
+"""Time allowed for a TLS handshake. After it, the connection is closed."""
 TLS_HANDSHAKES_MAX = 4_608
 """The most TLS handshakes in progress on all ports together. They are divided fairly among client
 addresses. At the limit, new connections are closed.
@@ -728,8 +769,9 @@ TLS_POLL_MS = 2_000
 polls.
 """
 TLS_EXPIRY_WARN_DAYS = 14
+"""Warnings begin this many days before a certificate expires, or later if it is short-lived."""
 TLS_EXPIRY_WARN_MS = 24 * 3_600_000
-"""How early, and how often, to warn about an expiring certificate."""
+"""How often a node repeats its warning about an expiring certificate."""
 
 # --- replication --------------------------------------------------------------------------
 REPLICATION_ENTRIES_RETAINED = 2_048
@@ -750,8 +792,9 @@ REPLICATION_SNAPSHOT_BYTES_MAX = 256 << 20
 A snapshot that does not fit is dropped, and is sent again later.
 """
 REPLICATION_BATCH_BYTES_MAX = 2 << 20
+"""Size of one replication batch from another node. A larger batch is rejected."""
 REPLICATION_BATCH_MESSAGES_MAX = 16_384
-"""The largest replication batch accepted, in bytes and in messages."""
+"""Messages in one replication batch from another node. A batch with more is rejected."""
 REPLICATION_REQUESTS_MAX = 8
 """Concurrent requests from this node's primaries to the controller."""
 COMMIT_ANNOUNCED_MS = 5
@@ -768,14 +811,19 @@ SHARD_INSTALL_RETRY_MS = 1_000
 CHECKS_PER_INSTANCE_MAX = 8
 """Health checks of one instance."""
 CHECK_ID_BYTES_MAX = 512
+"""Size of a health check's id. A longer id is rejected."""
 CHECK_TARGET_BYTES_MAX = 1024
+"""Size of the URL or address that a health check probes. A longer target is rejected."""
 CHECK_REQUEST_BYTES_MAX = 4096
 """Combined size of the headers and the body of one HTTP check."""
 CHECK_OUTPUT_BYTES_MAX = 1024
 """Size of a check's output. A longer output is truncated."""
 CHECK_INTERVAL_MS_MIN = 1_000
+"""The shortest interval, or time to live, that a health check may have."""
 CHECK_INTERVAL_MS_MAX = 7 * 86_400_000
+"""The longest interval, or time to live, that a health check may have."""
 CHECK_TIMEOUT_MS_MAX = 60_000
+"""The longest timeout that a health check may have."""
 CHECK_STREAK_MAX = 100
 """A check can be set to change its state only after several equal results in a row. This is the
 largest number of results that it may require.
@@ -786,7 +834,9 @@ largest number of results that it may require.
 FOREIGN_PARAMETERS_MAX = 256
 """Pairs in one query or form."""
 FOREIGN_JSON_DEPTH_MAX = 32
+"""Nesting of arrays and objects in a request's JSON. Deeper JSON is rejected."""
 FOREIGN_TICKET_CHARS_MAX = 512
+"""Length of the login ticket that a client presents. A longer ticket is rejected as invalid."""
 FOREIGN_FOLLOWED_DEFAULT = 50_000
 """A node answers the clients of other registries' protocols from local copies of services and
 groups. This is the default of `limits.followed_max`, the most copies of each kind that it keeps.
@@ -796,6 +846,7 @@ At the limit, the least recently used copy is dropped.
 FOREIGN_FOLLOWED_PER_CLIENT_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
 """How many copies one of a node's own clients follows. The node opens another client for more."""
 FOREIGN_FULL_LOG_MS = 60_000
+"""Minimum interval between log lines about a node having no room for another local copy."""
 ADMISSION_DELAY_MS_MAX = 100
 """While admitted clients wait longer than this, a node admits fewer new connections."""
 ADMISSION_WAIT_MS_MAX = 2_000
@@ -827,13 +878,17 @@ FOREIGN_OPEN_WAIT_MS = 10_000
 UNFIT_PATIENCE_MS = 2_000
 """How long a node is unfit before its ports send clients away, which a slow election must not."""
 DISMISSAL_PAUSE_MS_MIN = 60_000
+"""The shortest pause before an unfit node sends a client that has returned away again."""
 DISMISSAL_PAUSE_MS_MAX = 600_000
-"""A client that returns to an unfit node may stay as long as the fault has lasted, within these."""
+"""A client that returns to an unfit node may stay as long as the fault has lasted, up to this."""
 DISMISSAL_AGE_MS = 3_000
 """A new connection stays this long, so that a starting application finishes its first reads."""
 DISMISSAL_RETRY_MS = 1_000
+"""On some ports, an unfit node that sent a client away also rejects its retry within this time."""
 DISMISSALS_PER_CHECK_MAX = 500
+"""Connections that one port of an unfit node sends away at once. The rest follow later."""
 DISMISSALS_KEPT = 100_000
+"""How many clients a port remembers having sent away. The oldest is forgotten first."""
 FOREIGN_OWN_WRITE_MS = 1_000
 """How long a read waits for a write that was made through this node to appear in the node's local
 copy of the service.

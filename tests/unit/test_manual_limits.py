@@ -63,3 +63,11 @@ def test_the_page_has_every_limit(generator: ModuleType) -> None:
         for constant in filter(str.isupper, vars(importlib.import_module(name))):
             assert f"| `{constant}` |" in page, path
     assert "| `CONFIG_CONTENT_BYTES_MAX` | 512 KiB | Size of the content of one version" in page
+
+
+def test_every_row_has_a_meaning(generator: ModuleType) -> None:
+    """Each constant needs a docstring directly after it, or its row shows only a number."""
+    lines = generator.pages()["reference/limits.md"].splitlines()
+    rows = [line.strip("|").split("|", 2) for line in lines if line.startswith("| `")]
+    assert rows
+    assert [name.strip(" `") for name, _, meaning in rows if not meaning.strip()] == []

@@ -31,27 +31,30 @@ all items in that release.
 CONFIG_RELEASE_MS = 10_000
 """How long a multi-item release may stay prepared but uncommitted before it is abandoned."""
 CONFIG_LABEL_NAME_BYTES_MAX = 128
+"""Size of a label's name, and of each text in a trial's audience. A longer one is rejected."""
 CONFIG_LABEL_VALUE_BYTES_MAX = 4096
+"""Size of the value of an item's label. A longer value is rejected."""
 CONFIG_COMMENT_BYTES_MAX = 4 << 10
 """Size of a comment or a description."""
 CONFIG_LABELS_MAX = 32
+"""Labels of one item. A request with more is rejected."""
 CONFIG_DUMP_BYTES_MAX = 256 << 20
 """A MySQL dump is read whole."""
 
 CONFIG_ZIP_FILES_MAX = 50_000
+"""Files in an imported zip file. A zip file with more is rejected."""
 CONFIG_ZIP_DIRECTORY_BYTES_MAX = 8 << 20
 """Size of a zip file's central directory, which is loaded into memory whole."""
 CONFIG_ZIP_BYTES_MAX = 1 << 30
 """Total uncompressed size of a zip file, which is read one item at a time."""
 CONFIG_CONSOLE_FILE_BYTES_MAX = 2 << 20
-"""The largest zip file that can be uploaded to the console.
-
-`CONFIG_CONSOLE_ZIP_BYTES_MAX` limits the uncompressed size of a console import or export, and
-`CONFIG_CONSOLE_ZIP_FILES_MAX` the number of its files.
-"""
+"""The largest zip file that can be uploaded to the console."""
 CONFIG_CONSOLE_ZIP_BYTES_MAX = 16 << 20
+"""Uncompressed size of one import or export in the console. A larger one is rejected."""
 CONFIG_CONSOLE_ZIP_FILES_MAX = 500
+"""Items in one import or export in the console. For more, use the command line."""
 CONFIG_SEARCH_CHARS_MAX = 200
+"""Length of a text to search for. The API rejects a longer text, and the console truncates it."""
 CONFIG_SEARCH_BYTES_MAX = 2 << 20
 """How many bytes of content a node searches for one page of results. At the limit, it returns the
 page even if the page is not full.
@@ -61,16 +64,21 @@ CONFIG_GROUP_SCHEMA_MS = 5_000
 CONFIG_REVIEW_MS = 2_000
 """How long a publisher waits for the warnings, after its change has been committed."""
 CONFIG_REVIEW_MS_MAX = 10_000
+"""The longest that a node looks for warnings about a change. The review then ends as incomplete."""
 CONFIG_REVIEWED_MAX = 100
+"""Items in one request for a review. The SDK splits a larger review into several requests."""
 CONFIG_WARNINGS_MAX = 200
+"""Warnings for one request for a review. At the limit, the review ends as incomplete."""
 CONFIG_WARNING_CHARS_MAX = 1_000
-"""These four limit one request for a review."""
+"""Length of one warning in a review. A longer warning is truncated."""
 CONFIG_SCHEMA_TIMEOUT_MS = 2_000
+"""Timeout for fetching a group's schema from another node."""
 CONFIG_GROUP_SCHEMAS_MAX = 256
 """The size of a node's cache for the group schemas that it has fetched from other nodes."""
 CONFIG_AUDIENCE_MAX = 200
 """The most names, zones and labels, taken together, in the audience of one trial."""
 CONFIG_VERSIONS_PAGE_MAX = 100
+"""Versions in one page of an item's history."""
 CONFIG_PAGE_BYTES_MAX = 512 << 10
 """Size of one response that lists items or versions."""
 HTTP_CONFIG_BODY_BYTES_MAX = 6 * CONFIG_CONTENT_BYTES_MAX + limits.HTTP_BODY_BYTES_MAX

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 CONSUL_WAIT_MS_DEFAULT = 300_000
+"""How long a blocking query waits for a change if it does not set `wait`."""
 CONSUL_WAIT_MS_MAX = 600_000
+"""The longest `wait` of a blocking query, before jitter. A longer one is reduced to this."""
 CONSUL_LAG_MS = 250
 """How long a request waits for a change that was made through another node to appear in this node's
 local copy.
@@ -23,7 +25,9 @@ CONSUL_EXPECTED_MAX = 4_096
 remembers at most this many registrations that have not appeared yet.
 """
 CONSUL_FILTER_CHARS_MAX = 2_048
+"""Length of a `filter` expression. A longer expression is rejected."""
 CONSUL_FILTER_DEPTH_MAX = 16
+"""Nesting of a `filter` expression. A deeper expression is rejected."""
 CONSUL_KEY_CHANGES_KEPT = 4_096
 """For at most this many keys of Consul's key-value store, a node remembers when the key last
 changed.
@@ -32,11 +36,11 @@ A blocking query asks for changes after a given index. If the node has forgotten
 index, it answers the query at once.
 """
 CONSUL_WOKEN_AT_ONCE_MAX = 8
+"""If more blocking queries than this wait for one key, one is woken first to share its response."""
 CONSUL_HEAD_START_MS = 15
-"""If more than `CONSUL_WOKEN_AT_ONCE_MAX` blocking queries wait for the same key, one of them is
-woken `CONSUL_HEAD_START_MS` before the others.
+"""How much earlier one blocking query is woken if over `CONSUL_WOKEN_AT_ONCE_MAX` share a key.
 
-The response that it computes in that time can usually be sent to all the others too.
+The response that it computes in that time can usually be sent to all the other queries too.
 """
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
@@ -47,6 +51,7 @@ CONSUL_SWEEP_MS = 1_000
 ends.
 """
 CONSUL_OPERATIONS_MAX = 128
+"""Operations in one transaction. A transaction with more is rejected."""
 CONSUL_TRANSACTION_BYTES_MAX = 1 << 20
 """The body of a transaction. The largest value fits into it in Base64."""
 CONSUL_REMOVED_KEPT = 16_384

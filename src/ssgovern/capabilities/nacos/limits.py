@@ -36,6 +36,7 @@ NACOS_BUFFERED_TOTAL_BYTES_MAX = 256 << 20
 Beyond it, connections that buffer more than `NACOS_BUFFERED_BYTES_FREE` are closed.
 """
 NACOS_BUFFERED_BYTES_FREE = 64 << 10
+"""Above `NACOS_BUFFERED_TOTAL_BYTES_MAX`, a connection that buffers more than this is closed."""
 NACOS_IDLE_MS = 20_000
 """After this much silence, the node probes a client. If the client has not set up its connection
 yet, the node closes the connection instead.

@@ -7,21 +7,25 @@ ROLLOUT_INTERVAL_MS = 10_000
 ROLLOUT_LAG_MS = 10_000
 """An interval counts as complete this long after its end."""
 ROLLOUT_ROUND_MS = 1_000
+"""The pause between two rounds in which a node examines and advances a rollout."""
 ROLLOUT_REPORTED_MS = 3_000
 """Counts are read once in each interval, this long after its start, when most have arrived."""
 ROLLOUT_SHARING_MAX = 50
 """The most services whose counts one query reads."""
 ROLLOUT_ROUTES_MAX = 250
+"""Routes that a rollout counts separately, limited so that its record fits into an item."""
 ROLLOUT_ROUTE_CHARS_MAX = 100
-"""These two keep a rollout with the counts of its routes within the size of an item."""
+"""Length of a route's name. A longer one is cut, so that a rollout's record fits into an item."""
 ROLLOUT_COLLECTOR_MS = 5_000
+"""The longest that a round waits for a collector, so that it notices an abort."""
 ROLLOUT_ACKNOWLEDGED_MS = 2_500
-"""The longest that a round waits for a collector or for callers, so that it notices an abort."""
+"""The longest that a round waits for callers to apply a change, so that it notices an abort."""
 ROLLOUT_START_MS = 10_000
 """The longest that the answer to `start` waits for callers to have the first rule."""
 ROLLOUT_LEASE_MS = 300_000
 """Callers return to the old version this long after the judge last read counts."""
 ROLLOUT_RENEWAL_MS = 60_000
+"""How often a rollout renews `ROLLOUT_LEASE_MS`, and its pause after an unexpected error."""
 ROLLOUT_BASELINE_MS = 600_000
 """With all traffic on the new version, it is compared with this much of the time before."""
 ROLLOUT_HISTORY_MS = 3_600_000
@@ -35,9 +39,13 @@ ROLLOUT_KEPT_OUT_MAX = 50
 ROLLOUT_OUTSIDERS_MAX = 10_000
 """The names of instances in lanes and of copies that a driver remembers after they have left."""
 ROLLOUT_STEPS_MAX = 20
+"""Steps in a rollout's plan. A plan with more is rejected."""
 ROLLOUT_ALARMS_MAX = 20
+"""The most alarms in a plan's `fail_on`, and the most fired alarms that a rollout records."""
 ROLLOUT_EVENTS_MAX = 100
+"""Events that one rollout keeps. Beyond it, the oldest are dropped, except for the start."""
 ROLLOUT_LISTED_MAX = 100
+"""Rollouts in one listing. Only the most recently changed ones are listed."""
 ROLLOUT_HISTORY_MAX = 20
 """The ended rollouts that are kept for each service."""
 ROLLOUT_COHORT_MAX = 100

@@ -11,11 +11,13 @@ Lane documents and documents for all services (`*`) are counted together, as if 
 more service.
 """
 RULES_PER_DOCUMENT_MAX = 200
+"""Rules in one document. A document with more is rejected."""
 RULE_DEPTH_MAX = 20
 """Nesting of lists and mappings in a rule document."""
 RULE_REGEXES_MAX = 50
 """The most distinct regular expressions in one rule document."""
 RULE_REGEX_CHARS_MAX = 300
+"""Length of one regular expression in a rule. A longer expression is rejected."""
 RULE_FILE_BYTES_MAX = 8 << 20
 """Size of a local rule file, or of a file exported from another tool."""
 
@@ -43,18 +45,17 @@ At the limit, room is made by keeping only the breakers that opened most recentl
 limit.
 """
 CALL_SERIES_MAX = 10_000
+"""Histograms of calls in total. A call that would need another is counted under `{other}`."""
 CALL_SERIES_PER_CALLEE_MAX = 1_000
-"""The most histograms of calls, in total and per callee. A call that would need another histogram
-is counted under `{other}`.
-"""
+"""Histograms of calls per callee. A call that would need another is counted under `{other}`."""
 ROUTE_CHARS_MAX = 128
+"""Length of the route under which a call is counted. A longer route is truncated."""
 BAGGAGE_CHARS_MAX = 8_192
+"""Length of a `baggage` header. A longer header is ignored."""
 TRACESTATE_CHARS_MAX = 512
+"""Length of a `tracestate` header. A longer header is ignored."""
 CALLER_HEADER_CHARS_MAX = 2_048
-"""These limits give the greatest length of a header value. A longer header is ignored.
-
-`CALLER_HEADER_CHARS_MAX` applies to `ssg-caller` and `ssg-labels`.
-"""
+"""Length of an `ssg-caller` or `ssg-labels` header. A longer header is ignored."""
 
 # --- shared rate limits ----------------------------------------------------------------------
 QUOTA_REPORT_MS = 100

@@ -5,10 +5,12 @@ FRAME_BYTES_MAX = 8 << 20
 PENDING_BYTES_MAX = 16 << 20
 """With this many bytes of requests unanswered, the connection is not read."""
 REQUEST_OVERHEAD_BYTES = 16 << 10
+"""Added to each request's size, so that `PENDING_BYTES_MAX` also bounds the number of requests."""
 UNSENT_BYTES_MAX = 32 << 20
 """With this many bytes waiting for a client that does not read, its connection is closed."""
 
 TICK_S = 1.0
+"""How often the port looks for silent clients. `SILENT_TICKS_MAX` counts these ticks."""
 SILENT_TICKS_MAX = 30
 """A client pings after 5 s without a request."""
 FAILOVER_S = 10.0
@@ -29,6 +31,10 @@ XA_UNKNOWN_MS_MIN = 60_000
 XID_ADDRESS_CHARS_MAX = 44
 """XA allows 64 bytes for the whole xid."""
 UNDO_LOG_DAYS = 7
+"""The age in days beyond which a node asks clients to delete their undo logs."""
 UNDO_LOG_FIRST_S = 180.0
+"""How long after the port starts a node first asks clients to delete old undo logs."""
 UNDO_LOG_EVERY_S = 86_400.0
+"""How often a node asks clients to delete old undo logs, unless a transaction is stuck."""
 REFUSALS_REMEMBERED_MAX = 4_096
+"""Rejections (address and reason) remembered to log each once. At the limit, all are forgotten."""

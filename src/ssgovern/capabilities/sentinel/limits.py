@@ -18,12 +18,13 @@ BEHIND_MS_MAX = 600_000
 SKEW_MS_MAX = 300_000
 """A heartbeat from further in the future would make collectors ignore later, correct figures."""
 PROCESSES_MAX = 2_000
-"""The processes that one node reads."""
+"""The processes that one node reads. Heartbeats of further processes are rejected."""
 PROCESSES_AT_ADDRESS_MAX = 64
-"""The same for one address. Beyond either limit, further heartbeats are rejected."""
+"""The processes at one address that a node reads. Heartbeats of further ones are rejected."""
 READS_MAX = 32
 """The processes that one node reads at the same moment."""
 READ_S = 3.0
+"""Timeout for reading one interval's figures from a process, and for a registry or DNS lookup."""
 ANSWER_BYTES_MAX = 8 << 20
 """The figures of one process for one interval."""
 RESOURCES_MAX = 1_000
@@ -32,5 +33,6 @@ RESOURCES_MAX = 1_000
 As many again are named if they block calls.
 """
 RESOURCE_CHARS_MAX = 512
+"""Length of a resource's name. A longer name is truncated."""
 WARNINGS_MAX = 1_000
 """How many different warnings a node logs in `BEHIND_MS_MAX`. It logs each only once."""

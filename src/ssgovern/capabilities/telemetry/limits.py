@@ -25,7 +25,7 @@ TELEMETRY_COMMIT_MS = 20
 TELEMETRY_GATHER_MS = 250
 """The longest time between two commits while a busy collector waits to fill a row group."""
 TELEMETRY_GATHER_SMALL_MS = 500
-"""The same while hundreds of senders wait with small requests."""
+"""The longest time between two commits while hundreds of senders wait with small requests."""
 TELEMETRY_ROW_GROUP_ROWS = 8_192
 """How many spans or log lines make up one row group, the unit in which DuckDB stores rows.
 
@@ -42,10 +42,9 @@ TELEMETRY_VALUE_CHARS_MAX = 8 << 10
 TELEMETRY_RECORD_BYTES_MAX = 32 << 10
 """Size of one stored span, resource or attribute set. Excess attributes and events are dropped."""
 TELEMETRY_PAST_S = 86_400
+"""How far a timestamp may lie in the past. An older one is replaced by the time of arrival."""
 TELEMETRY_FUTURE_S = 300
-"""How far a timestamp may lie in the past and in the future. A timestamp outside this range is
-replaced by the time of arrival.
-"""
+"""How far a timestamp may lie in the future. A later one is replaced by the time of arrival."""
 TELEMETRY_SKEW_MS = 30_000
 """The times in a report are corrected if the sender's clock is off by more than this."""
 TELEMETRY_COMPARED_ROUTES_MAX = 300
@@ -60,10 +59,11 @@ limit, the name of a new peer is also replaced with `(other)`.
 TELEMETRY_SERIES_DEFAULT = 400_000
 """The default of `telemetry.series`. A JVM sends about 40 series of samples."""
 TELEMETRY_CALLS_IDLE_S, TELEMETRY_SAMPLES_IDLE_S = 3_600, 600
-"""How long a kind of call, and a series of samples, keeps its place at least without data."""
+"""The least time that an idle kind of call (`CALLS`) or series (`SAMPLES`) keeps its place."""
 TELEMETRY_DROPPING_S = 180
 """A collector reports for this long that a limit has dropped a series."""
 TELEMETRY_ALL_INSTANCES_MAX = 200_000
+"""Instances of all services that have counts of their own. The rest share the name `(other)`."""
 TELEMETRY_INSTANCES_MAX = 200
 """How many instances of one service have counts of their own at a time.
 
@@ -81,6 +81,7 @@ TELEMETRY_JOINED_SPANS_MAX = 100_000
 call to learn which service answers at the called address.
 """
 TELEMETRY_QUERY_MS = 10_000
+"""Timeout of one query to a telemetry store. A node waits twice as long for the collector."""
 TELEMETRY_QUERIES_MAX = 32
 """The most queries that may be running or waiting in one collector, or in one node."""
 TELEMETRY_ROWS_MAX = 250_000
@@ -97,6 +98,7 @@ TELEMETRY_FILTER_BYTES_MAX = 2 << 20
 id. This is the size of one such filter; about 50 files are kept.
 """
 TELEMETRY_ANSWER_BYTES_MAX = 64 << 20
+"""Size of a collector's response to one query. Beyond it, the query fails."""
 TELEMETRY_ANSWERS_BYTES_MAX = 128 << 20
 """How many bytes of query answers a node or a collector may be receiving from collectors at one
 time.
@@ -104,14 +106,17 @@ time.
 Further answers fail with `OverloadedError`.
 """
 TELEMETRY_COLLECTORS_MAX = 64
+"""Collectors that a node uses, in the order of their ids. Further collectors are ignored."""
 TELEMETRY_TOTALS_MAX = 100_000
 """How many totals of services, and how many of edges, a collector keeps for Prometheus."""
 TELEMETRY_EDGE_HISTOGRAMS_MAX = 5_000
 """A scrape has the durations of this many edges, the busiest. The others have only counters."""
 TELEMETRY_LOSS_TOTALS_MAX = 25_000
+"""Counters of lost telemetry per collector. Further losses are counted without their service."""
 TELEMETRY_FORWARD_BYTES_MAX = 32 << 20
 """Total size of requests waiting to be forwarded. Further ones are dropped and counted."""
 TELEMETRY_SPAN_NAMES_MAX = 5_000
+"""Span names that a collector returns for one query. The rest are left out."""
 TELEMETRY_SUBSCRIPTIONS_MAX = 10_000
 """The topology page draws a dotted edge if one service subscribes to another. To find these pairs,
 a node reads at most this many subscriptions and this many instances.
@@ -124,6 +129,7 @@ TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
 The rest goes to the next page.
 """
 TELEMETRY_CONNECT_MS = 2_000
+"""Timeout for connecting to a collector or to an external telemetry store."""
 TELEMETRY_RIGHTS_MS = 5_000
 """How often a collector has a node confirm that it may still act as a collector. It also caches a
 token's rights for this long.
@@ -131,12 +137,15 @@ token's rights for this long.
 TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
 TELEMETRY_TOKENS_MAX = 10_000
+"""How many tokens have their rights cached in a collector."""
 
 # --- applications' own metrics ---------------------------------------------------------------
 METRICS_METRIC_SERIES_MAX = 2_000
+"""Active series of one metric of one service in a collector. Further series are dropped."""
 METRICS_SERVICE_SERIES_MAX = 10_000
-"""How many series one metric and one service may be sending to a collector at a time."""
+"""Active series of all metrics of one service in a collector. Further series are dropped."""
 METRICS_ATTRIBUTES_MAX = 32
+"""Attributes stored with one data point, in the order of their names. The rest are dropped."""
 METRICS_BUCKETS_MAX = 320
 """The most buckets of a histogram that are not empty."""
 METRICS_GAP_MS = 600_000
@@ -203,13 +212,17 @@ ALARMS_EVENTS_MAX = 1_000
 ALARMS_LEDGER_BYTES_MAX = 16 << 20
 """Size of the alarm ledger after decompression."""
 ALARMS_SILENCES_MAX, ALARMS_ALL_SILENCES_MAX = 200, 2_000
-"""The most silences of one namespace, and of all."""
+"""Silences of one namespace or, with `ALL` in the name, of all namespaces. More are rejected."""
 ALARMS_SILENCE_MS_MAX = 30 * 86_400_000
+"""The longest duration of a silence. A longer silence is rejected."""
 ALARMS_RECEIVERS_MAX = 64
+"""Receivers in the file of alarm receivers. A file with more is rejected."""
 ALARMS_RECEIVERS_BYTES_MAX = 256 << 10
+"""Size of the file of alarm receivers. A larger file is rejected."""
 ALARMS_BATCH_MAX = 100
 """Events in one message."""
 ALARMS_ATTEMPTS_MAX = 8
+"""Attempts to send one message to a receiver. After the last, it is marked as failed."""
 ALARMS_NOTICES_MAX = 300
 """The most notices that the ledger remembers, and the most that nodes keep for it."""
 ALARMS_NOTICE_MS = 900_000
@@ -235,16 +248,17 @@ were sampled and to those that were not.
 Beyond it, the oldest are dropped.
 """
 REPORT_LOG_CHARS_MAX = 1 << 20
+"""Total characters of the log lines that wait to be sent. Beyond it, the oldest are dropped."""
 REPORT_SAMPLES_MAX = 4_096
+"""The most samples, and the most counts of rules, waiting to be sent. The oldest are dropped."""
 REPORT_INTERVALS_MAX = 90
+"""Intervals of call counts that wait to be sent. Beyond it, intervals are merged."""
 REPORT_KINDS_MAX = 12_000
+"""Unsent histograms of calls. Beyond it, intervals are merged, and any excess is dropped."""
 REPORT_CELLS_MAX = 100_000
-"""Limits on the call counts that a process has not sent yet: the number of intervals, of
-histograms, and of histogram cells.
-
-If one of these three limits is exceeded, the counts of several intervals are merged into one.
-"""
+"""Histogram cells in the call counts that wait to be sent. Beyond it, intervals are merged."""
 REPORTS_IN_DOUBT_MAX = 3
+"""Unacknowledged reports that are kept, one per collector. Beyond it, the oldest is dropped."""
 REPORT_DOUBT_S = 900.0
 """How long a report is kept for a collector that has not acknowledged it.
 

@@ -1,6 +1,7 @@
 """The limits of the list of changes."""
 
 CHANGES_MAX = 500
+"""The most changes in one list. Older changes are left out."""
 CHANGES_VERSIONS_MAX = 5_000
 """The most versions of items that one node looks at for one list."""
 CHANGES_SERVICES_MAX = 20
