@@ -87,7 +87,12 @@ class Shop:
         pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.caller = stack.enter_context(subprocess.Popen(command, env=self._env, **pipes))
         stack.callback(self.caller.kill)
-        until(lambda: len(self.get("telemetry/services").get("services", ())) >= 6)
+        until(self._has_baselines)
+
+    def _has_baselines(self) -> bool:
+        """A baseline needs 20 calls, and the first interval may end just after the first call."""
+        counted = self.get("telemetry/services").get("services", ())
+        return {each["service"] for each in counted if each["calls"] >= 40} >= {*SERVICES}
 
     def _stop_services(self) -> None:
         for each in self.folder.glob("*.pid"):
