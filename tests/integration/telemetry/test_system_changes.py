@@ -12,12 +12,14 @@ from typing import Any
 import httpx
 import pytest
 from support.forked import run_forked
+from support.nacos_clients import connected, nacos_port, run_clients
 from support.processes import NodeProcess, free_port
 
 import ssgovern
 import ssgovern.blocking
 from ssgovern import Instance
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.limits import EVENTS_PAGE_MAX
 
 pytestmark = pytest.mark.slow
 
@@ -108,6 +110,43 @@ def test_each_kind_is_listed_and_its_command_undoes_it(changing: Changing) -> No
     assert "new disabled" in listed
     assert "ss-govern update pay new --enable -n prod" in listed
     assert changing.changes(namespace="prod", since="2h", until="1h") == []
+
+
+@pytest.mark.parametrize("others", [0, EVENTS_PAGE_MAX], ids=["one page", "two pages"])
+def test_a_reconnection_is_no_deployment(tmp_path: Path, others: int) -> None:
+    """Regression: after a node's restart, every service of Nacos's clients had just started."""
+    port, http_port = nacos_port(), free_port()
+    node = NodeProcess(tmp_path / "data", "--nacos-port", str(port), "--http-port", str(http_port))
+
+    def starts(since: str) -> dict[str, int]:
+        url = f"http://127.0.0.1:{http_port}/api/v1/system-changes?since={since}"
+        changes = httpx.get(url, trust_env=False, timeout=60).json()["changes"]
+        return {each["text"]: each["time_ms"] for each in changes if each["service"] == "pay"}
+
+    async def reconnect() -> None:
+        async with (
+            connected(port) as first,
+            connected(port) as second,
+            ssgovern.connect(node.address, timeout=60) as registry,
+        ):
+            await first.register("pay", 1, metadata={"version": "v1"})
+            before = starts("1h")
+            since = str(before["version v1 started"] + 1)
+            await second.register("pay", 1, metadata={"version": "v1"})
+            assert (starts("1h"), starts(since)) == (before, {})
+
+            crowd = (Instance(id="", host="127.0.0.3", port=1 + each) for each in range(others))
+            await registry.register_all([("crowd", each) for each in crowd])
+            await registry.register("pay", host="127.0.0.2", port=2, version="v2")
+            assert [*starts(since)] == ["version v2 started"]
+        # grpcio's own tasks end only after their channel has closed.
+        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
+
+    node.start()
+    try:
+        run_clients(reconnect())
+    finally:
+        node.kill()
 
 
 def test_a_shared_item_concerns_its_readers_and_its_namesake(changing: Changing) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from types import MappingProxyType
@@ -58,6 +59,36 @@ _INTERFACES = ("providers:", "consumers:")
 """Dubbo registers a service with such a name for each interface of an application."""
 
 
+class _StartTimes:
+    """Tells starts from reconnections, after which a port's client registers its instance again."""
+
+    def __init__(self) -> None:
+        self._started_ms: dict[tuple[ServiceKey | None, str], int] = {}
+        self._reconnected = set[tuple[ServiceKey | None, str]]()
+
+    def add_older(self, registrations: Sequence[Event]) -> list[Event]:
+        """Add the next older page of events, and return its starts, newest first."""
+        starts = []
+        for event in reversed(registrations):
+            name = event.key, event.instance_id
+            # Only the port's own document differs, since it names the connection.
+            if [each.name for each in event.changes] == ["foreign"]:
+                self._reconnected.add(name)
+            else:
+                self._started_ms.setdefault(name, event.time_ms)
+                starts.append(event)
+        return starts
+
+    def corrected(self, key: ServiceKey, instances: Sequence[Instance]) -> list[Instance]:
+        """Give each reconnected instance the time of its start, or one before every range."""
+        return [
+            replace(each, registered_at_ms=self._started_ms.get((key, each.id), -1))
+            if (key, each.id) in self._reconnected
+            else each
+            for each in instances
+        ]
+
+
 async def from_registry(
     cluster_client: ClusterClient, scope: ChangeScope, limit: int, reach: Reach | None
 ) -> SystemChanges:
@@ -77,7 +108,8 @@ async def from_registry(
 
     deployments: dict[ServiceKey, list[SystemChange]] = {}
     sites: dict[str, str] = {}
-    seen = set[ServiceKey]()
+    seen: dict[ServiceKey, list[Instance]] = {}
+    times = _StartTimes()
 
     async def look_up(key: ServiceKey) -> list[Instance]:
         instances = await registry.get(key.service, group=key.group)
@@ -86,15 +118,20 @@ async def from_registry(
 
     until_ms, is_cut = scope.until_ms, False
     for _ in range(node_limits.EVENTS_MAX // node_limits.EVENTS_PAGE_MAX):
-        starts, until_ms = await events(_STARTS, until_ms)
-        for key in (each.key for each in reversed(starts) if each.key and each.key not in seen):
+        registrations, until_ms = await events(_STARTS, until_ms)
+        starts = times.add_older(registrations)
+        for key in (each.key for each in starts if each.key and each.key not in seen):
             if is_cut := len(deployments) > limit or len(seen) >= limits.CHANGES_LOOK_UPS_MAX:
                 break
             if reach is None or reach.matches(key):
-                seen.add(key)
-                _add_starts(deployments, key, await look_up(key), scope)
+                seen[key] = await look_up(key)
+                _add_starts(deployments, key, times.corrected(key, seen[key]), scope)
         if is_cut or until_ms <= 0:
             break
+    # An older page may have corrected the times of a service that was already looked up.
+    deployments.clear()
+    for key, instances in seen.items():
+        _add_starts(deployments, key, times.corrected(key, instances), scope)
     actions, older_ms = await events(_ACTIONS, scope.until_ms)
     for key in dict.fromkeys(e.key for e in actions if e.key and e.instance_id.startswith("copy-")):
         await look_up(key)
