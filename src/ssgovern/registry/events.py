@@ -31,7 +31,7 @@ class InstanceEvent(NamedTuple):
     session_id: bytes
     """The session that made the request, or the session that ended."""
     cause: int
-    """`REGISTERED`, `UPDATED`, `DEREGISTERED`, or the `log_pb2.SessionEnd` of an ended session."""
+    """`REGISTERED`, `UPDATED`, `DEREGISTERED`, or a `log_pb2.SessionEnd`, as for any expiry."""
 
     @property
     def entry(self) -> StoredInstance:

@@ -298,7 +298,9 @@ class ShardState(Topics[Service]):
             return Outcome(removed=True, before=entry.encoded)
         self._remove(entry, revision, time_ms)
         if self.events is not None:
-            self.events.note(time_ms, self.position, entry, None, change.session_id, DEREGISTERED)
+            # Only the node's removal of an instance that stayed unhealthy has no session.
+            cause = DEREGISTERED if change.session_id else log_pb2.SESSION_END_EXPIRED
+            self.events.note(time_ms, self.position, entry, None, change.session_id, cause)
         sessions = tuple(each.session_id for each in owners if each.session_id)
         return Outcome(removed=True, owners=sessions, before=entry.encoded)
 

@@ -132,6 +132,9 @@ def test_a_persistent_instance_that_keeps_failing_is_removed_after_its_own_time(
         assert (await stored(registrar)).unhealthy
         await asyncio.sleep(8.0)
         assert await (await stage.client("s")).ids() == ["b"]
+        # Regression: the event said `deregistered`, as if a person or the program had asked.
+        registry = await stage.node.cluster_client.registry(ORDERS.namespace)
+        assert (await registry.events(ORDERS.service)).events[-1].kind == "expired"
 
     simulate(body)
 

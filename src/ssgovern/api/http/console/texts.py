@@ -592,7 +592,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "event_deregistered": ("{id} was deregistered", "{id} 已注销"),
     "event_updated": ("{id} changed", "{id} 已变更"),
     "event_expired": (
-        "{id} expired: its heartbeats stopped",
+        "{id} expired: its heartbeats stopped, or it stayed unhealthy",
         "{id} 已过期",
     ),
     "event_left": ("{id} left with its session", "{id} 随会话离开"),
