@@ -1,4 +1,4 @@
-"""The steps of the upgrade guide, on a serving cluster of the release that introduced format 7."""
+"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0 and of 0.5.0."""
 
 from __future__ import annotations
 
@@ -48,9 +48,9 @@ COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 class System:
     """Three nodes with a collector and the Nacos port, a gateway and a program, all old."""
 
-    def __init__(self, root: Path, stack: ExitStack) -> None:
+    def __init__(self, root: Path, stack: ExitStack, release: str) -> None:
         self.root, self._stack = root, stack
-        extract(ROOT / "tests/formats/7/source.tar.xz", root / "old")
+        extract(ROOT / "tests/formats" / release / "source.tar.xz", root / "old")
         self.cluster = Cluster(root, 3)
         self.nacos = {number: nacos_port() for number in self.cluster.nodes}
         for number, node in self.cluster.nodes.items():
@@ -140,10 +140,10 @@ class System:
         return sorted(each["port"] for each in listed)
 
 
-@pytest.fixture
-def system(tmp_path: Path) -> Iterator[System]:
+@pytest.fixture(params=["7", "7-0.5.0"])
+def system(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[System]:
     with ExitStack() as stack:
-        yield System(tmp_path, stack)
+        yield System(tmp_path, stack, request.param)
 
 
 async def _upgrade_nodes(system: System, traffic: Traffic) -> None:
@@ -200,9 +200,7 @@ def test_a_serving_system_upgrades_without_a_loss(system: System) -> None:
 
     system.install("operator")
     assert worker.poll() is None
-    assert "gateway (gateway)" in system.run("sessions --json"), (
-        "only the new gateway has this name"
-    )
+    assert "gateway (gateway)" in system.run("sessions --json"), "0.4 had another name"
     nodes = json.loads(system.run("cluster status --json"))["nodes"]
     assert {each["version"] for each in nodes} == {ssgovern.__version__}
     assert "45s" in system.run("rules show orders.call")

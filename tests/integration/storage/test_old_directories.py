@@ -36,6 +36,11 @@ def _stored_ports() -> Iterator[None]:
         yield
 
 
+def format_of(version: str) -> int:
+    """A folder is named after its format, and a second one also after its release: `7-0.5.0`."""
+    return int(version.partition("-")[0])
+
+
 def unpack(version: str, name: str, target: Path) -> None:
     extract(FORMATS / version / f"{name}.tar.xz", target)
 
@@ -47,10 +52,10 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
             # The first release had no configuration.
             assert (await registry.config("orders.json", int)).value == 2
             assert len(await registry.configuration.history("orders.json")) == 2
-        if int(version) >= 4:
+        if format_of(version) >= 4:
             kept = await registry.configuration.history("purged.yaml")
             assert [each.version for each in kept] == [2]
-        if int(version) >= 3:
+        if format_of(version) >= 3:
             [checked] = await registry.get("checked")
             ttl, http = checked.checks
             assert (ttl.state, ttl.output) == (CheckState.WARNING, "slow")
@@ -96,7 +101,7 @@ def check_other_protocols(ports: tuple[int, int], version: str, token: str = "")
         wait_until(is_answered, lambda: f"an answer to {path}")
         return json.loads(bodies[0])
 
-    if int(version) < 3:
+    if format_of(version) < 3:
         return
     consul, eureka = ports
     [key] = get(consul, "/v1/kv/shop/limit")
@@ -106,7 +111,7 @@ def check_other_protocols(ports: tuple[int, int], version: str, token: str = "")
     assert {each["CheckID"]: each["Notes"] for each in entry["Checks"]}["alive"] == "kept"
     info = get(eureka, "/eureka/apps/USERS/e")["instance"]
     assert info["homePageUrl"] == "http://users.example.com/home"
-    assert int(version) < 5 or info["metadata"]["tier"] == "gold"
+    assert format_of(version) < 5 or info["metadata"]["tier"] == "gold"
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -142,7 +147,7 @@ def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Pat
         cluster.kill()
 
 
-@pytest.mark.parametrize("version", [each for each in VERSIONS if int(each) >= 3])
+@pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 3])
 def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_path: Path) -> None:
     """Both processes find their shards, and each stored rule still means what its text says."""
     unpack(version, "processes", tmp_path)
@@ -169,7 +174,7 @@ def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_
         machine.kill(signal.SIGTERM)
 
 
-@pytest.mark.parametrize("version", [each for each in VERSIONS if int(each) >= 5])
+@pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 5])
 def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
     """Unfinished transactions keep their locks and end; `fsck` and `wal` read their entries."""
     unpack(version, "transactions", tmp_path)
@@ -186,7 +191,7 @@ def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
             assert sorted(each.row for each in locked.locks) == ["snapshot:1", "wal:1"]
             [listing] = await coordinator.listings("list", limit=10)
             assert listing.total == 8
-            for name in ("snapshot", "wal") if int(version) >= 6 else ():
+            for name in ("snapshot", "wal") if format_of(version) >= 6 else ():
                 outcome = await registry.transaction_outcome(f"{name}-answered")
                 assert outcome.results == {"card": "charge"}
             async with working(registry, "db", "stock") as orders:
