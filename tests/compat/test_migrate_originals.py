@@ -180,6 +180,7 @@ def test_a_limited_token_suffices_for_what_it_covers(
     shop = 'service_prefix "shop-" { policy = "write" }', 'key_prefix "shop/" { policy = "read" }'
     token.allow(AGENT, NODES, *shop)
     patterns = "--service", "shop-*", "--config", "shop/*", "--config", "shop/a"
+    patterns += "--kv-group", "default"
     done = BridgeRuns(consul, node, "limited", tmp_path).once("--dry-run", *patterns)
     assert (done.returncode, done.stderr.splitlines()[0]) == (0, "2 changes to make"), done
 
