@@ -44,6 +44,8 @@ class Trial:
     add_instance: Callable[[str], Awaitable[object]]
     call_elsewhere: Callable[[], Awaitable[object]]
     """Calls the service from another client."""
+    peers: set[object]
+    """The connections of all trials so far, because a caller may have one pool for them all."""
 
     def __init__(self, service: str) -> None:
         self.service, self.lane = service, ""
@@ -90,6 +92,7 @@ class Trial:
     async def receive(self, instance: str, call: str, peer: object) -> int:
         status, delay_s = self.script(instance, sum(e.instance == instance for e in self.arrivals))
         self.arrivals.append(Arrival(instance, call, peer, time.monotonic()))
+        self.peers.add(peer)
         self.running += 1
         self.peak = max(self.peak, self.running)
         try:
@@ -120,6 +123,9 @@ async def instances(trials: Mapping[str, Trial], *, is_grpc: bool) -> AsyncItera
             await context.abort(CODES[status or 503], instance)
         return instance.encode()
 
+    peers = set[object]()
+    for each in trials.values():
+        each.peers = peers
     ports = {name: free_port() for name in "abc"}
     async with AsyncExitStack() as stack:
         for name, port in ports.items():

@@ -124,7 +124,7 @@ async def has_few_running(trial: Trial) -> bool:
 
 async def keeps_connections(trial: Trial) -> bool:
     await trial.in_turn(15)
-    known = {each.peer for each in trial.arrivals}
+    known = set(trial.peers)
     await asyncio.sleep(3)
     await trial.call()
     return trial.arrivals[-1].peer in known

@@ -39,8 +39,8 @@ pytestmark = pytest.mark.timeout(1_200)
 
 _AT_ONCE = 6
 _WITH_ZONES = ("call.balance.near", "call.balance.spill-at")
-_LAGGING, _WITHOUT_NODE = "limit.adaptive.loop-lag", "limit.alone"
-"""These two would disturb the others, so they come last."""
+_ALONE, _WITHOUT_NODE = ("call.connections.idle", "limit.adaptive.loop-lag"), "limit.alone"
+"""These would disturb the other probes or be disturbed by them, so they come last."""
 
 
 def merged(one: Any, other: Any) -> Any:
@@ -156,10 +156,10 @@ async def disagreements(enforcer: Enforcer, spring: SpringSite, nacos: int) -> l
         assert any(each.status == 200 for each in replies), replies[-1].text
         claimed = {path: await run.is_claimed(path) for path in run.probes}
         await asyncio.gather(
-            *(run.probe(e) for e in run.probes if e not in (_LAGGING, _WITHOUT_NODE))
+            *(run.probe(e) for e in run.probes if e not in (*_ALONE, _WITHOUT_NODE))
         )
-        if _LAGGING in run.probes:
-            await run.probe(_LAGGING)
+        for path in (each for each in _ALONE if each in run.probes):
+            await run.probe(path)
         if _WITHOUT_NODE in run.probes:
             os.kill(node.pid, signal.SIGSTOP)
             stack.callback(os.kill, node.pid, signal.SIGCONT)
