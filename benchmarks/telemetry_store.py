@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.span_sender import SPANS, template
+from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.batch import (
     INTERVAL_S,
     TRACE_ID,
     CallName,
-    CallView,
     TelemetryBatch,
 )
 from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery, batch_of

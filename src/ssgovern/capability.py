@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from ssgovern.api.native.connection import Handler
     from ssgovern.capabilities.configuration.review.changes import ItemReview
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
-    from ssgovern.capabilities.rules.sdk.governor import GovernorObserver
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
     from ssgovern.cli.doctor.visit import DoctorCheck
     from ssgovern.model import Demand, ServiceKey
@@ -144,11 +143,6 @@ class Capability(Generic[Service, Settings]):
     """
     simulated: Component[Judged] = None
     """The capability's simulator workload and checker."""
-    governor_observer: Component[GovernorObserver] = None
-    """A function that is called in a user's process when governed calls use a client.
-
-    Only built-in capabilities can have one, because the SDK does not look for packages.
-    """
 
     # Aliases for packages that were written before `run` (see `node.older_hooks`).
     configure: str = ""

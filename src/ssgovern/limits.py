@@ -830,6 +830,12 @@ largest number of results that it may require.
 """
 
 # --- the protocols of other registries ---------------------------------------------------------
+GRPC_HEADER_BYTES_MAX = 8 << 10
+"""The most bytes of HTTP/2 headers in one gRPC call. Nacos's own headers do not count, because they
+are sent inside the message.
+"""
+GRPC_CALLS_MAX = 256
+"""The most gRPC calls in progress on one connection. A client queues any further calls itself."""
 
 FOREIGN_PARAMETERS_MAX = 256
 """Pairs in one query or form."""

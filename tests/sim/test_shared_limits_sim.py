@@ -8,7 +8,8 @@ from shared_limits.trace import Comparison
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota import shares
-from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable
+from ssgovern.capabilities.rules.quota.bucket import CounterState
+from ssgovern.capabilities.rules.quota.counters import CounterTable
 
 pytestmark = pytest.mark.slow
 

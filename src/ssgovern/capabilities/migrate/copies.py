@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from ssgovern.model import Instance
 from ssgovern.model.copies import ORIGIN as ORIGIN
+from ssgovern.model.copies import UNKNOWN_ORIGIN, origin_of
 
 ORIGINAL_ID = "ssg-id"
 DIGEST = "ssg-digest"
@@ -30,12 +31,6 @@ MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
 _NO_PORT = 1
 _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
-_COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
-UNKNOWN_ORIGIN = "?"
-"""Stands in for the origin if an operator has removed a copy's `MARKS`.
-
-Such an instance is still recognised as a copy by the form of its id.
-"""
 
 
 class ServiceAddress(NamedTuple):
@@ -66,8 +61,7 @@ class SideInstance:
     @property
     def origin(self) -> str:
         """The registry from which this instance was copied; empty if the instance is not a copy."""
-        origin = self.instance.metadata.get(ORIGIN, "")
-        return origin or (UNKNOWN_ORIGIN if _COPY_ID.fullmatch(self.instance.id) else "")
+        return origin_of(self.instance)
 
     @property
     def digest(self) -> str:

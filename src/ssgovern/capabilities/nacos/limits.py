@@ -6,12 +6,6 @@ from ssgovern.capabilities.configuration import limits as config_limits
 
 NACOS_MESSAGE_BYTES_MAX = config_limits.HTTP_CONFIG_BODY_BYTES_MAX
 """Size of one gRPC message. It is enough for the largest configuration item, escaped as JSON."""
-NACOS_HEADER_BYTES_MAX = 8 << 10
-"""The most bytes of HTTP/2 headers in one gRPC call. Nacos's own headers do not count, because they
-are sent inside the message.
-"""
-NACOS_CALLS_MAX = 256
-"""The most gRPC calls in progress on one connection. A client queues any further calls itself."""
 NACOS_READ_BUDGET_BYTES = 32 << 10
 """How much gRPC input one iteration of the event loop handles: about a hundred calls."""
 NACOS_PATIENCE_MS = 3_000

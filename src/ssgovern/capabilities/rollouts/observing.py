@@ -23,10 +23,15 @@ from ssgovern.capabilities.telemetry.alarms.evidence import AlarmDoubt, doubt_ab
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, AlarmLedger, Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
-from ssgovern.capabilities.telemetry.answers import CallPoint, CallsOverTime, RouteCount, route_key
+from ssgovern.capabilities.telemetry.answers import (
+    CallPoint,
+    CallsOverTime,
+    CallView,
+    RouteCount,
+    route_key,
+)
 from ssgovern.capabilities.telemetry.changes.listing import shared_items
 from ssgovern.capabilities.telemetry.console.addresses import records_of
-from ssgovern.capabilities.telemetry.ingest.batch import CallView
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import DeadlineExceededError

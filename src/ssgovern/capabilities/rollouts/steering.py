@@ -18,15 +18,14 @@ from typing import NamedTuple
 
 from ssgovern import limits as core_limits
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
-from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
 from ssgovern.capabilities.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
 from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
-from ssgovern.capabilities.sites.copies import site_of
 from ssgovern.model import Instance, Status
+from ssgovern.model.copies import site_of
 
 _ACCEPTED = "accepted version"
 _WEIGHED_PERCENT_MAX = 99.0
@@ -53,7 +52,7 @@ def takes_part(instance: Instance) -> bool:
 
     It must have passed `LaneLabels`.
     """
-    return not instance.metadata.get("lane") and not site_of(SideInstance("", instance))
+    return not instance.metadata.get("lane") and not site_of(instance)
 
 
 def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:

@@ -18,7 +18,6 @@ from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.command import patterns_option, seconds_option
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.sites import status
-from ssgovern.capabilities.sites.copies import site_of
 from ssgovern.capabilities.sites.link import LinkOptions, SiteLink, Switchboard, remove_report
 from ssgovern.capabilities.sites.sides import SiteReader, ThisSite
 from ssgovern.cli.connection import connected
@@ -30,6 +29,7 @@ from ssgovern.client.connecting.credentials import read_token
 from ssgovern.client.connecting.tls import Tls
 from ssgovern.errors import NotFoundError
 from ssgovern.model import check_instance_id
+from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
 
@@ -201,7 +201,7 @@ async def forget(target: Target, /, site: str) -> int:
         registry = await client.registry()
         reports = await registry.get(status.service_of(site), group=status.GROUP)
         here = ThisSite(client, target, site, ttl_s=_TTL_S[0], probe_s=0)
-        held = [each for each in await here.read(NameFilter()) if site_of(each)]
+        held = [each for each in await here.read(NameFilter()) if site_of(each.instance)]
         if not held and not reports:
             raise NotFoundError(f"the site {site!r} is not linked; see `ss-govern sites list`")
         await for_each(held, here.remove)

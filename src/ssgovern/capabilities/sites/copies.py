@@ -12,12 +12,11 @@ from dataclasses import replace
 from ssgovern.capabilities.migrate.copies import (
     DIGEST,
     MARKS,
-    UNKNOWN_ORIGIN,
     SideInstance,
     own_copy,
 )
 from ssgovern.model import DEFAULT_GROUP, Status
-from ssgovern.model.copies import SITE_PREFIX
+from ssgovern.model.copies import SITE_PREFIX, site_of
 
 SITE = "site"
 """The metadata key that names the site of a copy's original, for route rules."""
@@ -27,17 +26,6 @@ _GROUP_MARK = "@@"
 def origin_of(site: str) -> str:
     """Return the origin that marks the copies of a site's instances and items."""
     return SITE_PREFIX + site
-
-
-def site_of(listed: SideInstance) -> str:
-    """Return the site from which an instance was copied; empty if it belongs to this site.
-
-    A copy whose marks an operator has removed has the site `UNKNOWN_ORIGIN`.
-    """
-    origin = listed.origin
-    if origin == UNKNOWN_ORIGIN:
-        return origin
-    return origin.removeprefix(SITE_PREFIX) if origin.startswith(SITE_PREFIX) else ""
 
 
 def qualified(group: str, service: str) -> str:
@@ -57,7 +45,7 @@ def exported(listed: Iterable[SideInstance], site: str) -> list[SideInstance]:
     Failover owns a copy's `enabled`, so a disabled original is exported as stopping.
     """
     originals = []
-    for each in map(_as_original, (each for each in listed if not site_of(each))):
+    for each in map(_as_original, (each for each in listed if not site_of(each.instance))):
         old = each.instance
         status = old.status if old.enabled else Status.STOPPING
         metadata = {**old.metadata, SITE: site}
@@ -74,7 +62,7 @@ def for_mirror(listed: Iterable[SideInstance], site: str, probe_ms: int) -> list
     """
     found = []
     for each in listed:
-        if not site_of(each):
+        if not site_of(each.instance):
             found.append(_as_original(each))
         elif copy := own_copy(each, origin_of(site)):
             old = copy.instance

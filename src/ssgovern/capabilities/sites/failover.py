@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ssgovern.capabilities.migrate.copies import SideInstance
-from ssgovern.capabilities.sites.copies import site_of
+from ssgovern.model.copies import site_of
 
 
 class SwitchCopies(NamedTuple):
@@ -51,7 +51,7 @@ class Failover:
             site: defaultdict(list) for site in self._sites
         }
         for each in listed:
-            site = site_of(each)
+            site = site_of(each.instance)
             if site in copies:
                 copies[site][each.service].append(each)
             elif not site and each.instance.available and not _is_in_lane(each):

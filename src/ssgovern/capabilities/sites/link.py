@@ -29,6 +29,7 @@ from ssgovern.client.registering.registrar import Registrar
 from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.codec import instance_to_wire
@@ -127,7 +128,7 @@ class SiteLink:
             self._has_copied = True
             self.progress.note(self._bridge.summary())
         self._in_step_ms["instances"] = began_ms
-        own = (each for each in self.target.listed if not copies.site_of(each))
+        own = (each for each in self.target.listed if not site_of(each.instance))
         equal = [it for it in own if it.instance.available and it.key in self._source.addresses]
         if equal:
             names = status.first_names(f"{each.service} {each.instance.address}" for each in equal)
@@ -160,7 +161,7 @@ class SiteLink:
         return status.site_from(self._site, found).links
 
     async def _store_report(self, registry: Registry) -> None:
-        held = [each for each in self.target.listed if copies.site_of(each) == self._site]
+        held = [each for each in self.target.listed if site_of(each.instance) == self._site]
         problems = self.progress.unresolved()[-_PROBLEMS_MAX:]
         report = replace(
             self._report,

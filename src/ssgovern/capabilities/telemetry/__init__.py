@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.http
     import ssgovern.capabilities.telemetry.native
     import ssgovern.capabilities.telemetry.rights
-    import ssgovern.capabilities.telemetry.sdk.reporter
     import ssgovern.capabilities.telemetry.service
     import ssgovern.capabilities.telemetry.settings
 
@@ -46,7 +45,6 @@ def _describe() -> Capability[here.service.TelemetryService, here.settings.Telem
         operations=lambda: here.native.OPERATIONS,
         http=lambda: here.http.OPERATIONS,
         console=lambda: here.console.CONSOLE,
-        governor_observer=lambda: here.sdk.reporter.report_for,
         facts=lambda: here.service.TelemetryService.add_facts,
         doctor=lambda: here.doctor.check,
         commands={

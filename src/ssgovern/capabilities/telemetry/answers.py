@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from enum import IntEnum
 from typing import Literal, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
@@ -518,3 +519,22 @@ class TelemetryTotals(CollectorList):
 
     bounds_s: list[float]
     calls: list[CallTotal]
+
+
+class CallView(IntEnum):
+    """The source of a count.
+
+    One call may be counted in all four views, so counts from different views are never added up.
+    """
+
+    CALLER = 1
+    CALLEE = 2
+    CALLER_SPANS = 3
+    CALLEE_SPANS = 4
+    RETRIED = 5
+    """Attempts that the caller retried. Queries read them as part of `CALLER`, or not at all."""
+
+    @property
+    def is_callers(self) -> bool:
+        """Whether the caller took the measurement."""
+        return self in (CallView.CALLER, CallView.CALLER_SPANS, CallView.RETRIED)

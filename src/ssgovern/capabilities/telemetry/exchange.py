@@ -78,7 +78,7 @@ async def post(
     """
     address = instance_id(collector.host, collector.port)
     context, name = trust or (False, None)
-    connect_s = telemetry_limits.TELEMETRY_CONNECT_MS / 1000.0
+    connect_s = telemetry_TELEMETRY_CONNECT_MS / 1000.0
     try:
         request = httpx.Request(
             "POST",

@@ -37,8 +37,6 @@ TELEMETRY_NAME_CHARS_MAX = 256
 """Longer span names, routes and labels are cut."""
 TELEMETRY_RULE_CHARS_MAX = 1_024
 """Longer ids of rules, and names of Sentinel's resources, are cut."""
-TELEMETRY_VALUE_CHARS_MAX = 8 << 10
-"""Longer attribute values and log lines are cut."""
 TELEMETRY_RECORD_BYTES_MAX = 32 << 10
 """Size of one stored span, resource or attribute set. Excess attributes and events are dropped."""
 TELEMETRY_PAST_S = 86_400
@@ -128,8 +126,6 @@ TELEMETRY_PAGE_TEXT_BYTES_MAX = 150_000
 
 The rest goes to the next page.
 """
-TELEMETRY_CONNECT_MS = 2_000
-"""Timeout for connecting to a collector or to an external telemetry store."""
 TELEMETRY_RIGHTS_MS = 5_000
 """How often a collector has a node confirm that it may still act as a collector. It also caches a
 token's rights for this long.
@@ -235,32 +231,3 @@ ALARMS_LOOK_UP_S = 8
 """How long messages wait for the changes before their alarms."""
 ALARMS_SEND_S = 10
 """How long a receiver may take to accept a connection, and then to answer."""
-
-# --- reports of a service's process ----------------------------------------------------------
-REPORT_INBOX_MAX = 2_048
-"""The most spans, and the most log lines, waiting for the reporter's thread. Further items are
-dropped.
-"""
-REPORT_SPANS_MAX = 2_048
-"""The most spans of one service that wait to be sent. The limit applies separately to spans that
-were sampled and to those that were not.
-
-Beyond it, the oldest are dropped.
-"""
-REPORT_LOG_CHARS_MAX = 1 << 20
-"""Total characters of the log lines that wait to be sent. Beyond it, the oldest are dropped."""
-REPORT_SAMPLES_MAX = 4_096
-"""The most samples, and the most counts of rules, waiting to be sent. The oldest are dropped."""
-REPORT_INTERVALS_MAX = 90
-"""Intervals of call counts that wait to be sent. Beyond it, intervals are merged."""
-REPORT_KINDS_MAX = 12_000
-"""Unsent histograms of calls. Beyond it, intervals are merged, and any excess is dropped."""
-REPORT_CELLS_MAX = 100_000
-"""Histogram cells in the call counts that wait to be sent. Beyond it, intervals are merged."""
-REPORTS_IN_DOUBT_MAX = 3
-"""Unacknowledged reports that are kept, one per collector. Beyond it, the oldest is dropped."""
-REPORT_DOUBT_S = 900.0
-"""How long a report is kept for a collector that has not acknowledged it.
-
-After that the report is dropped, but only if some collector is working.
-"""

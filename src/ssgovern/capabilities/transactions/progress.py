@@ -15,9 +15,9 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import takewhile
 
+from ssgovern.capabilities.transactions.sdk.values import ENDED as ENDED
 from ssgovern.wire.pb import transactions_pb2 as pb
 
-ENDED = (pb.COMMITTED, pb.UNDONE)
 _TO_UNDO = (pb.BRANCH_PENDING, pb.BRANCH_DONE)
 
 Due = list[tuple[pb.OrderKind, pb.Branch]]

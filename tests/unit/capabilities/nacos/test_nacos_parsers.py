@@ -37,6 +37,7 @@ from ssgovern.capabilities.nacos.http.configs import read_listened
 from ssgovern.capabilities.nacos.http.routes import ROUTES
 from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, RemoteProtocolError
+from ssgovern.limits import GRPC_CALLS_MAX
 from ssgovern.wire.pb import model_pb2
 
 QUICK = settings(max_examples=40, deadline=None)
@@ -109,7 +110,10 @@ def test_the_static_table_is_that_of_the_standard() -> None:
 @given(st.integers(0, 100_000), st.integers(500, 70_000), st.integers(1, 3_000))
 def test_messages_pass_any_window_and_chunking(size: int, window: int, chunk: int) -> None:
     """The h2 package, which enforces flow control, gets its message back whole."""
-    client, server = h2.connection.H2Connection(), Http2Server()
+    client, server = (
+        h2.connection.H2Connection(),
+        Http2Server(message_bytes_max=limits.NACOS_MESSAGE_BYTES_MAX),
+    )
     client.initiate_connection()
     client.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: window})
     client.receive_data(server.take_output())
@@ -135,14 +139,17 @@ def test_messages_pass_any_window_and_chunking(size: int, window: int, chunk: in
 
 def test_calls_and_messages_are_bounded() -> None:
     """Reset calls count until they are ended, and a long message is rejected by its prefix."""
-    client, server = h2.connection.H2Connection(), Http2Server()
+    client, server = (
+        h2.connection.H2Connection(),
+        Http2Server(message_bytes_max=limits.NACOS_MESSAGE_BYTES_MAX),
+    )
     client.initiate_connection()
-    for stream in range(1, 4 * limits.NACOS_CALLS_MAX, 2):
+    for stream in range(1, 4 * GRPC_CALLS_MAX, 2):
         client.send_headers(stream, REQUEST)
         client.send_data(stream, framed(b"x"))
         client.reset_stream(stream)
     inputs = server.receive(client.data_to_send())
-    assert sum(message is not None for _, message in inputs) == limits.NACOS_CALLS_MAX
+    assert sum(message is not None for _, message in inputs) == GRPC_CALLS_MAX
     server.end(inputs[0][0], CallStatus.OK)
     client.send_headers(9_999, REQUEST)
     prefix = b"\0" + (limits.NACOS_MESSAGE_BYTES_MAX + 1).to_bytes(4)
@@ -166,7 +173,7 @@ def test_arbitrary_bytes_raise_only_protocol_errors(
     frames: list[tuple[int, int, int, bytes]], noise: bytes
 ) -> None:
     """Frames, header blocks and payloads of any content never crash their parser."""
-    server = Http2Server()
+    server = Http2Server(message_bytes_max=limits.NACOS_MESSAGE_BYTES_MAX)
     server.receive(PREFACE + frame(1, 4, 1, b"\x84"))
     with suppress(RemoteProtocolError):
         for each in (*(frame(*each) for each in frames), noise):

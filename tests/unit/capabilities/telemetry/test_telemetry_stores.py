@@ -26,6 +26,7 @@ from support.waiting import wait_until
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.ingest.batch import TRACE_ID
+from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_VALUE_CHARS_MAX
 from ssgovern.capabilities.telemetry.store import trace_filter
 from ssgovern.capabilities.telemetry.store.database import Database, QueryScope
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
@@ -381,7 +382,7 @@ def test_odd_spans_are_kept_or_counted(stores: Stores) -> None:
     assert len(found) == 4
     assert all(abs(each.start_us / 1000 - NOW_MS) < 2000 for each in found)
     [big] = [each for each in found if each.route == "/kept"]
-    assert len(big.attributes["big"]) == limits.TELEMETRY_VALUE_CHARS_MAX
+    assert len(big.attributes["big"]) == TELEMETRY_VALUE_CHARS_MAX
     assert stores.losses() == {("spans", "clock"): 2, ("spans", "cut"): 1, ("spans", "invalid"): 1}
 
 

@@ -6,7 +6,7 @@ exceeds the cost of a whole registration, and it cannot close a single connectio
 Nacos session ends.
 
 Invariants: sizes are checked before anything is stored; output respects the client's flow control
-windows; a call counts against `limits.NACOS_CALLS_MAX` until the server ends it, even if the client
+windows; a call counts against `limits.GRPC_CALLS_MAX` until the server ends it, even if the client
 has reset it.
 """
 
@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping
 from enum import IntEnum
 from urllib.parse import quote
 
-from ssgovern.capabilities.nacos import limits
+from ssgovern import limits
 from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder, literal
 from ssgovern.errors import RemoteProtocolError
 
@@ -114,13 +114,17 @@ class Http2Server:
     The driver must call `end` for every gRPC call from which it has received an input.
 
     A driver that passes `on_call` receives each new call with its headers. It must then end every
-    call, limit the size of each call's `input`, and decompress messages.
+    call, limit the size of each call's `input`, and decompress messages. Any other driver passes
+    `message_bytes_max`.
     """
 
     def __init__(
-        self, on_call: Callable[[GrpcCall, Mapping[bytes, bytes]], None] | None = None
+        self,
+        on_call: Callable[[GrpcCall, Mapping[bytes, bytes]], None] | None = None,
+        *,
+        message_bytes_max: int = 0,
     ) -> None:
-        self._on_call = on_call
+        self._on_call, self._message_bytes_max = on_call, message_bytes_max
         self.buffered_bytes = 0
         """The total size of incomplete incoming messages and of output held by flow control."""
         self.user_agent = b""
@@ -137,9 +141,9 @@ class Http2Server:
         self._window = self._initial_window = _DEFAULT_WINDOW
         self._unreturned = 0
         settings = {
-            _MAX_STREAMS: limits.NACOS_CALLS_MAX,
+            _MAX_STREAMS: limits.GRPC_CALLS_MAX,
             _INITIAL_WINDOW: _OUR_WINDOW,
-            _MAX_HEADER_LIST: limits.NACOS_HEADER_BYTES_MAX,
+            _MAX_HEADER_LIST: limits.GRPC_HEADER_BYTES_MAX,
         }
         self._output = [
             frame(SETTINGS, 0, 0, b"".join(struct.pack(">HI", *each) for each in settings.items())),
@@ -205,7 +209,7 @@ class Http2Server:
             self._output.append(frame(_PING, _ACK, 0, payload))
 
     def _on_headers(self, flags: int, stream: int, block: bytes, inputs: list[CallInput]) -> None:
-        if len(block) > limits.NACOS_HEADER_BYTES_MAX:
+        if len(block) > limits.GRPC_HEADER_BYTES_MAX:
             raise RemoteProtocolError("headers too large")
         if not flags & END_HEADERS:
             self._block = stream, flags, block
@@ -215,7 +219,7 @@ class Http2Server:
             raise RemoteProtocolError("a client's streams have odd numbers")
         if stream > self._last_id:
             self._last_id = stream
-            if len(self._calls) >= limits.NACOS_CALLS_MAX:
+            if len(self._calls) >= limits.GRPC_CALLS_MAX:
                 self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
                 return
             self._calls[stream] = GrpcCall(stream, headers.get(b":path", b""))
@@ -236,9 +240,9 @@ class Http2Server:
         while len(call.input) >= _PREFIX.size:
             is_compressed, size = _PREFIX.unpack_from(call.input)
             call.is_compressed = bool(is_compressed)
-            if self._on_call is None and (is_compressed or size > limits.NACOS_MESSAGE_BYTES_MAX):
+            if self._on_call is None and (is_compressed or size > self._message_bytes_max):
                 raise RemoteProtocolError(
-                    f"a message is compressed or longer than {limits.NACOS_MESSAGE_BYTES_MAX} bytes"
+                    f"a message is compressed or longer than {self._message_bytes_max} bytes"
                 )
             end = _PREFIX.size + size
             if len(call.input) < end:

@@ -8,6 +8,8 @@ from typing import NamedTuple
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
 
+WHOLE = 1_000_000
+DEMAND_MAX = 1_000 * WHOLE
 _MEMORY_S, _MEMORY_CALLS = 5.0, 20
 """A count of recent requests covers about this time, or the time of this many calls if longer."""
 _ROUNDING = 1e-9
@@ -22,6 +24,26 @@ class CallVerdict(NamedTuple):
 
 ADMITTED = CallVerdict(admitted=True)
 CLOSED = CallVerdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
+
+
+class CounterState(NamedTuple):
+    """A counter as a node or a client knows it."""
+
+    used: float = 0.0
+    """How much of the burst is used now."""
+    asked: float = 0.0
+    """The recent requests of all clients, with exponential decay."""
+
+
+class GrantedShare(NamedTuple):
+    """The primary's answer to a report; see `ShareGrant` in quota.proto."""
+
+    share: int
+    due: int
+    holders: int
+    contended: bool
+    cold: bool = False
+    recovering: bool = False
 
 
 class Bucket(NamedTuple):

@@ -11,19 +11,10 @@ from collections.abc import Hashable
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.quota.bucket import Bucket
+from ssgovern.capabilities.rules.quota.bucket import Bucket, CounterState
 
 _KEPT_S = 5.0
 """How long a counter is kept after its last use, at least."""
-
-
-class CounterState(NamedTuple):
-    """A counter as a node or a client knows it."""
-
-    used: float = 0.0
-    """How much of the burst is used now."""
-    asked: float = 0.0
-    """The recent requests of all clients, with exponential decay."""
 
 
 class _Counter(NamedTuple):

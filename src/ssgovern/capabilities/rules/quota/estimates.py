@@ -14,8 +14,13 @@ from dataclasses import dataclass
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.bucket import ADMITTED, CLOSED, Bucket, CallVerdict
-from ssgovern.capabilities.rules.quota.counters import CounterState
+from ssgovern.capabilities.rules.quota.bucket import (
+    ADMITTED,
+    CLOSED,
+    Bucket,
+    CallVerdict,
+    CounterState,
+)
 
 
 @dataclass(slots=True)

@@ -9,8 +9,8 @@ from collections import Counter
 from typing import Literal
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.quota.bucket import Bucket
-from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable
+from ssgovern.capabilities.rules.quota.bucket import Bucket, CounterState
+from ssgovern.capabilities.rules.quota.counters import CounterTable
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of

@@ -14,8 +14,15 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.bucket import ADMITTED, CLOSED, Bucket, CallVerdict
-from ssgovern.capabilities.rules.quota.shares import DEMAND_MAX, WHOLE, GrantedShare
+from ssgovern.capabilities.rules.quota.bucket import (
+    ADMITTED,
+    CLOSED,
+    DEMAND_MAX,
+    WHOLE,
+    Bucket,
+    CallVerdict,
+    GrantedShare,
+)
 
 _LEASE_S = limits.QUOTA_LEASE_MS / 1000.0
 _CAPACITY_MIN = 3.0

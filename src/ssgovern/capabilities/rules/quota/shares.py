@@ -14,12 +14,10 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from collections.abc import Hashable
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from ssgovern.capabilities.rules import limits
+from ssgovern.capabilities.rules.quota.bucket import DEMAND_MAX, WHOLE, GrantedShare
 
-WHOLE = 1_000_000
-DEMAND_MAX = 1_000 * WHOLE
 _COLD_S = 1.0
 """Clients that join a limit within this time after its first client divide its burst."""
 _UNCLAIMED = WHOLE // 10
@@ -27,17 +25,6 @@ _UNCLAIMED = WHOLE // 10
 
 This applies until some client reports a share that it received from the old primary.
 """
-
-
-class GrantedShare(NamedTuple):
-    """The primary's answer to a report; see `ShareGrant` in quota.proto."""
-
-    share: int
-    due: int
-    holders: int
-    contended: bool
-    cold: bool = False
-    recovering: bool = False
 
 
 NO_GRANT = GrantedShare(0, 0, 0, contended=False)

@@ -13,7 +13,7 @@ import logging
 import os
 import time
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from random import Random
 from types import MappingProxyType
 from typing import Any
@@ -40,7 +40,7 @@ from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, loads_of, state_of
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
-from ssgovern.capability import built_in_by_package
+from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.client.capability import kept_with
 from ssgovern.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.client.registry import Registry, name_process
@@ -360,8 +360,7 @@ class Governor:
         name = client.client_name
         if not runtime.identity.name and name != DEFAULT_CLIENT_NAME:
             runtime.identity = CallerIdentity(name)
-        for observe in _OBSERVERS:
-            observe(self, link, registry)
+        report_for(self, link, registry)
         return registry
 
     def _block_until_ready(self, follower: ServiceFollower) -> None:
@@ -402,13 +401,6 @@ def is_offline() -> bool:
     return os.environ.get(OFFLINE_VARIABLE, "").strip().lower() not in _NO
 
 
-GovernorObserver = Callable[[Governor, RegistryLink, Registry], None]
-"""Is called in any thread, each time a governor begins to follow a host or a served service."""
-
-_OBSERVERS = tuple(
-    each.governor_observer() for each in built_in_by_package().values() if each.governor_observer
-)
-"""Imported now, so that the first governed call does not wait for their modules."""
 _governors: weakref.WeakSet[Governor] = weakref.WeakSet()
 _inherited: list[RegistryLink] = []
 _default = Governor()

@@ -24,11 +24,9 @@ from google.protobuf.message import Message
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.bucket import CallVerdict
-from ssgovern.capabilities.rules.quota.counters import CounterState
+from ssgovern.capabilities.rules.quota.bucket import CallVerdict, CounterState, GrantedShare
 from ssgovern.capabilities.rules.quota.estimates import CounterEstimate, CounterEstimates
 from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
-from ssgovern.capabilities.rules.quota.shares import GrantedShare
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.client.base import RegistryBase
 from ssgovern.client.capability import CapabilityClient

@@ -24,8 +24,8 @@ from ssgovern.model.hosts import is_any
 from ssgovern.node.config.keys import ServerConfig, with_all_sections
 from ssgovern.node.config.topology import parse_address
 from ssgovern.node.logs import set_up_logs
-from ssgovern.node.server import allow_connections, loop_factory
 from ssgovern.node.tls.ports import NodeTls
+from ssgovern.runtime.process import allow_connections, loop_factory
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.node_tokens import NodeTokens
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from ssgovern.capabilities.telemetry import answers, queries
+from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.collector.histograms import (
     CALLERS_FIRST,
     NEARLY_ALL,
@@ -17,7 +18,7 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
     trouble_rank,
 )
 from ssgovern.capabilities.telemetry.collector.views import counted_once
-from ssgovern.capabilities.telemetry.ingest.batch import CALLERS_VIEWS, CallView
+from ssgovern.capabilities.telemetry.ingest.batch import CALLERS_VIEWS
 from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 

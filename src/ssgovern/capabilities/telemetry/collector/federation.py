@@ -29,6 +29,7 @@ from ssgovern.capabilities.telemetry.queries import (
     TelemetryQuery,
     TotalsQuery,
 )
+from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_CONNECT_MS
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -148,7 +149,7 @@ class Federation:
             raise UnavailableError("it is down or disabled")
         trust = None if self._tls is None else self._tls.trust(peer.host, peer.port)
         key, body = self._membership.query_key, question.model_dump_json().encode()
-        timeout_ms = limits.TELEMETRY_QUERY_MS + limits.TELEMETRY_CONNECT_MS
+        timeout_ms = limits.TELEMETRY_QUERY_MS + TELEMETRY_CONNECT_MS
         encoded = await post(peer, trust, PARTIAL_PATH, key, body, timeout_ms, reserve)
         try:
             return await self._in_thread(PartialAnswer.model_validate_json, encoded)

@@ -13,7 +13,8 @@ from itertools import accumulate
 from operator import mul
 from typing import Any, TypeVar
 
-from ssgovern.capabilities.telemetry.ingest.batch import CallView, middle_s
+from ssgovern.capabilities.telemetry.answers import CallView
+from ssgovern.capabilities.telemetry.ingest.batch import middle_s
 from ssgovern.capabilities.telemetry.store.count_reads import CallTally
 
 T = TypeVar("T")

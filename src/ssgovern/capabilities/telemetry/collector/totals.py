@@ -15,14 +15,13 @@ from itertools import accumulate
 
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import CallTotal, TelemetryLoss
+from ssgovern.capabilities.telemetry.answers import CallTotal, CallView, TelemetryLoss
 from ssgovern.capabilities.telemetry.ingest.batch import (
     CALLERS_VIEWS,
     CELL_MAX,
     CELL_MIN,
     FAILED_CLASSES,
     OTHER,
-    CallView,
     LossName,
     TelemetryBatch,
     middle_s,

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import RouteCount, route_key
+from ssgovern.capabilities.telemetry.answers import CallView, RouteCount, route_key
 from ssgovern.capabilities.telemetry.collector.call_answers import MergedCalls, series_fields
 from ssgovern.capabilities.telemetry.collector.histograms import CALLEES_FIRST, grouped
-from ssgovern.capabilities.telemetry.ingest.batch import FAILED_CLASSES, CallView
+from ssgovern.capabilities.telemetry.ingest.batch import FAILED_CLASSES
 from ssgovern.capabilities.telemetry.queries import VersionsQuery
 from ssgovern.capabilities.telemetry.store.count_reads import RouteTally
 

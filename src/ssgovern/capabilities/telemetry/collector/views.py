@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.collector.histograms import (
     CALLEES_FIRST,
     CALLERS_FIRST,
@@ -18,7 +19,6 @@ from ssgovern.capabilities.telemetry.collector.histograms import (
     grouped,
     one_view,
 )
-from ssgovern.capabilities.telemetry.ingest.batch import CallView
 from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery
 from ssgovern.capabilities.telemetry.store.count_reads import PROXIES, SUMMED, CallTally
 

@@ -116,7 +116,7 @@ def telemetry(
     from ssgovern.capabilities.telemetry.child import NOT_INSTALLED, is_installed
     from ssgovern.node.config.load import load_config
     from ssgovern.node.logs import set_up_logs
-    from ssgovern.node.server import allow_connections, loop_factory
+    from ssgovern.runtime.process import allow_connections, loop_factory
 
     if not is_installed():
         raise ConfigError(NOT_INSTALLED)

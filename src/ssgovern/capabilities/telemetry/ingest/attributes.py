@@ -22,6 +22,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     short,
 )
 from ssgovern.capabilities.telemetry.log_text import cut
+from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_VALUE_CHARS_MAX
 from ssgovern.model import DEFAULT_NAMESPACE
 
 _PRODUCTION = ("production", "prod", "prd")
@@ -96,7 +97,7 @@ def _cut_attributes(
     for each in attributes:
         if room_bytes < 16:
             break
-        if each.ByteSize() > limits.TELEMETRY_VALUE_CHARS_MAX:
+        if each.ByteSize() > TELEMETRY_VALUE_CHARS_MAX:
             each = KeyValue(
                 key=short(each.key), value=AnyValue(string_value=cut(text_of(each.value, check)))
             )

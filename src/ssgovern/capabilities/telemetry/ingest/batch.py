@@ -8,14 +8,13 @@ import struct
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from enum import IntEnum
 from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
-from ssgovern.capabilities.telemetry.answers import Sign
+from ssgovern.capabilities.telemetry.answers import CallView, Sign
 from ssgovern.capabilities.telemetry.ingest.metric_points import SentPoint
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
@@ -38,25 +37,6 @@ _PID = re.compile(r"#[0-9]+\Z")
 TRACE_ID = struct.Struct(">qq")
 SPAN_ID = struct.Struct(">q")
 """Ids are stored as signed integers, which DuckDB appends and scans fastest."""
-
-
-class CallView(IntEnum):
-    """The source of a count.
-
-    One call may be counted in all four views, so counts from different views are never added up.
-    """
-
-    CALLER = 1
-    CALLEE = 2
-    CALLER_SPANS = 3
-    CALLEE_SPANS = 4
-    RETRIED = 5
-    """Attempts that the caller retried. Queries read them as part of `CALLER`, or not at all."""
-
-    @property
-    def is_callers(self) -> bool:
-        """Whether the caller took the measurement."""
-        return self in (CallView.CALLER, CallView.CALLER_SPANS, CallView.RETRIED)
 
 
 CALLERS_VIEWS = frozenset(int(view) for view in CallView if view.is_callers)

@@ -14,6 +14,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import cut_span, emitter_of
 from ssgovern.capabilities.telemetry.ingest.batch import (
@@ -21,7 +22,6 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     FAILED_CLASSES,
     CallHistogram,
     CallKey,
-    CallView,
     Emitter,
     TelemetryBatch,
     service_name,

@@ -13,7 +13,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from ssgovern.capabilities.rules.sdk import counts
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import Sign
+from ssgovern.capabilities.telemetry.answers import CallView, Sign
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
 from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of, cut_span
 from ssgovern.capabilities.telemetry.ingest.batch import (
@@ -27,7 +27,6 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     TRACE_ID,
     CallHistogram,
     CallName,
-    CallView,
     Emitter,
     RuleName,
     TelemetryBatch,

@@ -13,8 +13,7 @@ import os
 import time
 from collections.abc import Mapping
 
-from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.sdk import posting
+from ssgovern.capabilities.telemetry.sdk import limits, posting
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
 from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint

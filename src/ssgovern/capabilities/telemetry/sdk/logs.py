@@ -22,8 +22,8 @@ from ssgovern.capabilities.rules.sdk.context import (
     opentelemetry_parent,
     request_that_raised,
 )
-from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.log_text import cut
+from ssgovern.capabilities.telemetry.sdk import limits
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, encodable
 from ssgovern.capabilities.telemetry.sdk.settings import LOGS_OFF

@@ -14,8 +14,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from ssgovern.capabilities.rules.sdk.counts import CallSpan
-from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.sdk import messages
+from ssgovern.capabilities.telemetry.sdk import limits, messages
 from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

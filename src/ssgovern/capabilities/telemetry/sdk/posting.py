@@ -11,7 +11,7 @@ import socket
 import zlib
 from dataclasses import dataclass, field
 
-from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.sdk import limits
 from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnavailableError

@@ -24,7 +24,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
 )
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
-from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.sdk import limits
 from ssgovern.capabilities.telemetry.sdk.abandoned import AbandonedCalls
 from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed

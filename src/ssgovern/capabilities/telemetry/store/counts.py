@@ -22,13 +22,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressPlace, RecentTable
 from ssgovern.capabilities.telemetry.ingest.batch import (
     FAILED_CLASSES,
     INTERVAL_S,
     CallHistogram,
     CallName,
-    CallView,
     Emitter,
     LossName,
     SampleName,

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.ingest.batch import (
     OTHER,
     AttemptName,
     CallKey,
     CallName,
-    CallView,
     RuleName,
     SampleName,
 )

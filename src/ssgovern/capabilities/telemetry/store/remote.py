@@ -18,7 +18,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
-from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_CONNECT_MS
 from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import ConfigError, LimitExceededError, UnavailableError
 from ssgovern.text import decode_text
@@ -92,7 +92,7 @@ class RemoteSystem:
 
     def _connect(self) -> socket.socket:
         host, port = self._parts.hostname, self._parts.port or (443 if self._tls else 80)
-        connection = socket.create_connection((host, port), limits.TELEMETRY_CONNECT_MS / 1000.0)
+        connection = socket.create_connection((host, port), TELEMETRY_CONNECT_MS / 1000.0)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._tls is None:
             return connection

@@ -11,7 +11,7 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.transactions import progress, validation
+from ssgovern.capabilities.transactions import validation
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.ids import checksum_of
 from ssgovern.capabilities.transactions.sdk import barrier, context
@@ -22,6 +22,7 @@ from ssgovern.capabilities.transactions.sdk.either import EitherWith, OnLoop
 from ssgovern.capabilities.transactions.sdk.failed_calls import FailedCalls
 from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
 from ssgovern.capabilities.transactions.sdk.values import (
+    ENDED,
     OnFailedCall,
     Refused,
     Steps,
@@ -106,7 +107,7 @@ class Initiator:
         return _outcome_of(await self._ended(status, until_s))
 
     async def _ended(self, status: pb.Status, until_s: float) -> pb.Status:
-        while status.state not in (pb.UNKNOWN, *progress.ENDED) and status.cause != pb.REUSED:
+        while status.state not in (pb.UNKNOWN, *ENDED) and status.cause != pb.REUSED:
             left_s = until_s - asyncio.get_running_loop().time()
             if left_s < 0.001:
                 break
@@ -286,7 +287,7 @@ class Initiator:
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         statuses = (each.result() for each in asked)
-        return [each.id for each in statuses if each.state in (pb.UNKNOWN, *progress.ENDED)]
+        return [each.id for each in statuses if each.state in (pb.UNKNOWN, *ENDED)]
 
 
 def reason_of(error: BaseException) -> str:

@@ -19,6 +19,7 @@ TransactionState: TypeAlias = Literal[
     "unknown", "open", "committing", "committed", "undoing", "undone"
 ]
 
+ENDED = (pb.COMMITTED, pb.UNDONE)
 _to_json = json.JSONEncoder(sort_keys=True, separators=(",", ":"), allow_nan=False).encode
 
 

@@ -14,11 +14,11 @@ from hypothesis import strategies as st
 
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
-from ssgovern.capabilities.rules.quota.bucket import Bucket
-from ssgovern.capabilities.rules.quota.counters import CounterState, CounterTable
+from ssgovern.capabilities.rules.quota.bucket import WHOLE, Bucket, CounterState, GrantedShare
+from ssgovern.capabilities.rules.quota.counters import CounterTable
 from ssgovern.capabilities.rules.quota.estimates import CounterEstimates
 from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
-from ssgovern.capabilities.rules.quota.shares import NO_GRANT, WHOLE, GrantedShare, ShareTable
+from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
 
 RECOVERY_S = limits.QUOTA_RECOVERY_MS / 1000

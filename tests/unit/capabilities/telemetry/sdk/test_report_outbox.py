@@ -24,7 +24,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     CallSeries,
     CallSpan,
 )
-from ssgovern.capabilities.telemetry import limits as telemetry_limits
+from ssgovern.capabilities.telemetry.sdk import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
 from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
