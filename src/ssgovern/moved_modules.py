@@ -1,0 +1,45 @@
+"""Keeps the paths under which earlier releases had their modules importable.
+
+An old path gives the same module object as the new one, so classes, pickles and patches agree.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+from types import ModuleType
+
+MOVED = {
+}
+"""The new path of each module or folder that has moved, both below `ssgovern`."""
+
+
+def translated(name: str, paths: Mapping[str, str] = MOVED) -> str:
+    """Apply the longest matching entry to a module's name, until no entry matches."""
+    package, *parts = name.split(".")
+    if package == "ssgovern":
+        for end in range(len(parts), 0, -1):
+            if path := paths.get(".".join(parts[:end])):
+                return translated(".".join([package, path, *parts[end:]]), paths)
+    return name
+
+
+class OldPaths:
+    """The finder and loader of old paths. It ignores every other name."""
+
+    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        """Return a specification if the name is an old path of a module that still exists."""
+        path = translated(name)
+        if path == name or (found := find_spec(path)) is None:
+            return None
+        return ModuleSpec(name, self, origin=found.origin)  # type: ignore[arg-type]
+
+    def create_module(self, _: ModuleSpec) -> None:
+        """Let Python create a placeholder, so that the real module keeps its own `__spec__`."""
+
+    def exec_module(self, placeholder: ModuleType) -> None:
+        """Replace the placeholder by the real module."""
+        sys.modules[placeholder.__name__] = import_module(translated(placeholder.__name__))
