@@ -13,6 +13,7 @@ from importlib.util import find_spec
 from types import ModuleType
 
 MOVED = {
+    "raft": "core.raft",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

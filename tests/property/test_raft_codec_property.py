@@ -8,12 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.errors import RemoteProtocolError
-from ssgovern.limits import EPOCH_MAX, REVISION_MAX
-from ssgovern.model import NodeId
-from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
-from ssgovern.raft import Message, RaftConfig, RaftEntry
-from ssgovern.raft.messages import (
+from ssgovern.core.raft import Message, RaftConfig, RaftEntry
+from ssgovern.core.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
@@ -28,6 +24,10 @@ from ssgovern.raft.messages import (
     VoteAnswer,
     describe,
 )
+from ssgovern.errors import RemoteProtocolError
+from ssgovern.limits import EPOCH_MAX, REVISION_MAX
+from ssgovern.model import NodeId
+from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
 from ssgovern.wire.pb import peer_pb2
 
 NODES = st.integers(1, 2**64 - 1).map(NodeId)

@@ -7,9 +7,9 @@ from itertools import combinations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ssgovern.core.raft import HardState, Raft, RaftConfig, RaftEntry, Snapshot
+from ssgovern.core.raft.messages import Append
 from ssgovern.model import NodeId
-from ssgovern.raft import HardState, Raft, RaftConfig, RaftEntry, Snapshot
-from ssgovern.raft.messages import Append
 
 CLUSTER = b"test"
 ME, LEADER = NodeId(1), NodeId(2)

@@ -9,11 +9,11 @@ import pytest
 from support.builders import sole_primary
 
 from ssgovern.capability import make_part
+from ssgovern.core.raft.core import Raft
+from ssgovern.core.raft.membership import RaftConfig
+from ssgovern.core.raft.messages import HardState, Snapshot
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.node import Node
-from ssgovern.raft.core import Raft
-from ssgovern.raft.membership import RaftConfig
-from ssgovern.raft.messages import HardState, Snapshot
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ssgovern.model import NodeId
-from ssgovern.raft import (
+from ssgovern.core.raft import (
     HardState,
     Message,
     Raft,
@@ -16,7 +15,8 @@ from ssgovern.raft import (
     Snapshot,
     describe,
 )
-from ssgovern.raft.messages import describe_entry
+from ssgovern.core.raft.messages import describe_entry
+from ssgovern.model import NodeId
 
 CLUSTER = b"test"
 

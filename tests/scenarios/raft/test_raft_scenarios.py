@@ -19,9 +19,9 @@ import pytest
 from support.raft_group import Group
 from support.scenes import Stage, check, scenarios
 
+from ssgovern.core.raft import Raft, Refusal, describe
+from ssgovern.core.raft.messages import Message, describe_entry
 from ssgovern.model import NodeId
-from ssgovern.raft import Raft, Refusal, describe
-from ssgovern.raft.messages import Message, describe_entry
 
 
 def ids(text: str) -> list[NodeId]:

@@ -9,6 +9,19 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.raft import Message, Raft, RaftConfig, RaftEntry, SafetyViolationError, Snapshot
+from ssgovern.core.raft.messages import (
+    Append,
+    AppendAnswer,
+    Heartbeat,
+    HeartbeatAnswer,
+    PreVote,
+    PreVoteAnswer,
+    SnapshotPiece,
+    TimeoutNow,
+    Vote,
+    VoteAnswer,
+)
 from ssgovern.errors import (
     FencedError,
     InvalidArgumentError,
@@ -22,19 +35,6 @@ from ssgovern.model import NodeId
 from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
 from ssgovern.node.candidate.raft_driver import SETTINGS, RaftDriver
 from ssgovern.node.candidate.raft_storage import RaftStorage
-from ssgovern.raft import Message, Raft, RaftConfig, RaftEntry, SafetyViolationError, Snapshot
-from ssgovern.raft.messages import (
-    Append,
-    AppendAnswer,
-    Heartbeat,
-    HeartbeatAnswer,
-    PreVote,
-    PreVoteAnswer,
-    SnapshotPiece,
-    TimeoutNow,
-    Vote,
-    VoteAnswer,
-)
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 

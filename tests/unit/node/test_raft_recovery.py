@@ -20,6 +20,7 @@ from ssgovern.controller.state import (
     Record,
     RowsChanged,
 )
+from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.errors import ConfigError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.candidate.raft_storage import RaftStorage, Recovered
@@ -27,7 +28,6 @@ from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access
 from ssgovern.node.offline.raft_recovery import inspect_candidate, recover_alone
-from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.sim.cores.controller_scale import decide_one
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

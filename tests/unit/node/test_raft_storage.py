@@ -10,10 +10,10 @@ import pytest
 from stopped import CrashError, run
 from support.marks import slow
 
+from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, RaftLog, Ready, Snapshot
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.raft_storage import RaftStorage, Recovered
-from ssgovern.raft import HardState, RaftConfig, RaftEntry, RaftLog, Ready, Snapshot
 from ssgovern.sim.control.candidates_mutants import MUTANTS
 from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
 

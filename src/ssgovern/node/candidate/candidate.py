@@ -15,6 +15,7 @@ from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.rows import NOBODY
 from ssgovern.controller.state import FORMAT_VERSION_MAX, ClusterSettings
+from ssgovern.core.raft import Raft, RaftConfig, Snapshot
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import NodeId, ShardMap
 from ssgovern.node.access.store import founding_access
@@ -25,7 +26,6 @@ from ssgovern.node.candidate.raft_storage import RaftStorage
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.offline.backup_settings import as_flags, restored_cluster, settings_in
-from ssgovern.raft import Raft, RaftConfig, Snapshot
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport.handshake import PeerIdentity

@@ -12,10 +12,8 @@ from itertools import pairwise
 from typing import assert_never
 
 from ssgovern import limits
-from ssgovern.errors import RemoteProtocolError
-from ssgovern.model import NodeId
-from ssgovern.raft import Message, RaftConfig, RaftEntry
-from ssgovern.raft.messages import (
+from ssgovern.core.raft import Message, RaftConfig, RaftEntry
+from ssgovern.core.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
@@ -30,6 +28,8 @@ from ssgovern.raft.messages import (
     Vote,
     VoteAnswer,
 )
+from ssgovern.errors import RemoteProtocolError
+from ssgovern.model import NodeId
 from ssgovern.wire.codec import MALFORMED
 from ssgovern.wire.pb import peer_pb2
 

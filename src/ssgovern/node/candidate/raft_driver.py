@@ -24,6 +24,18 @@ from typing import Final, NamedTuple
 
 from ssgovern import limits
 from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.raft import (
+    Accepted,
+    Message,
+    Raft,
+    RaftEntry,
+    RaftSettings,
+    Ready,
+    Refusal,
+    SafetyViolationError,
+    Snapshot,
+)
+from ssgovern.core.raft.messages import Append, SnapshotPiece
 from ssgovern.errors import (
     DiskFullError,
     FencedError,
@@ -38,18 +50,6 @@ from ssgovern.errors import (
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
 from ssgovern.node.candidate.raft_storage import RaftStorage
-from ssgovern.raft import (
-    Accepted,
-    Message,
-    Raft,
-    RaftEntry,
-    RaftSettings,
-    Ready,
-    Refusal,
-    SafetyViolationError,
-    Snapshot,
-)
-from ssgovern.raft.messages import Append, SnapshotPiece
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 

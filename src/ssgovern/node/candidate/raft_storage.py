@@ -29,10 +29,10 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.errors import CorruptionError, InvalidArgumentError, RemoteProtocolError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.candidate.raft_codec import config_from_wire, config_to_wire
-from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.runtime import Disk
 from ssgovern.storage.format import ENTRY, LogEntry, WalRecord
 from ssgovern.storage.reader import find_segments

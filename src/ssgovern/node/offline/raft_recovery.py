@@ -25,13 +25,13 @@ from ssgovern import limits
 from ssgovern.controller.codec import encode_snapshot
 from ssgovern.controller.rows import with_in_sync
 from ssgovern.controller.state import ClusterState
+from ssgovern.core.raft import HardState, RaftConfig, Ready, Snapshot
 from ssgovern.errors import ConfigError
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.candidate.raft_storage import RaftStorage, Recovered
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.offline.repair import METADATA, OpenDisk, copy_file
-from ssgovern.raft import HardState, RaftConfig, Ready, Snapshot
 from ssgovern.runtime import Runtime
 
 _RAISED = limits.EPOCH_JUMP

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ssgovern.client.connecting.shard_map import ClientMap
+from ssgovern.core.raft.core import Raft, Ready
 from ssgovern.model import SessionId
 from ssgovern.node.membership.metadata import Metadata
-from ssgovern.raft.core import Raft, Ready
 from ssgovern.registry.sessions import Connection, ServerSession, SessionTable
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.replica import ReplicaLog

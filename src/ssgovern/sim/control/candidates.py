@@ -18,6 +18,7 @@ from contextlib import closing
 from typing import Final
 
 from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.raft import RaftConfig, RaftSettings, Snapshot
 from ssgovern.errors import (
     DiskFullError,
     FencedError,
@@ -30,7 +31,6 @@ from ssgovern.errors import (
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.raft_codec import decode_messages
 from ssgovern.node.candidate.raft_driver import RaftDriver
-from ssgovern.raft import RaftConfig, RaftSettings, Snapshot
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sim.control.candidates_judge import AppliedState, CandidatesJudge
 from ssgovern.sim.control.candidates_mutants import HONEST, MUTANTS, CandidateMutant

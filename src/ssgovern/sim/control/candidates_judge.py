@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.raft import HardState, Message
+from ssgovern.core.raft.messages import AppendAnswer, Vote, VoteAnswer
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.raft_storage import Recovered
-from ssgovern.raft import HardState, Message
-from ssgovern.raft.messages import AppendAnswer, Vote, VoteAnswer
 
 _STATE: Final = struct.Struct(">QI")
 _PADDING: Final = 700

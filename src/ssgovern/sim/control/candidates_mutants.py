@@ -9,10 +9,10 @@ import asyncio
 import contextlib
 from typing import Final, NamedTuple
 
+from ssgovern.core.raft import HardState, Raft, Ready
 from ssgovern.errors import DiskFullError
 from ssgovern.node.candidate.raft_driver import RaftDriver
 from ssgovern.node.candidate.raft_storage import RaftStorage
-from ssgovern.raft import HardState, Raft, Ready
 from ssgovern.storage.format import LogEntry
 
 

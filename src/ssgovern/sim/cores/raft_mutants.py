@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from ssgovern.core.raft import HardState, Message, Raft, RaftConfig, RaftEntry, RaftLog, Ready
+from ssgovern.core.raft.follower import RaftFollower
+from ssgovern.core.raft.leader import Leader
+from ssgovern.core.raft.messages import Heartbeat, HeartbeatAnswer, PreVote, Vote
+from ssgovern.core.raft.progress import FollowerProgress
+from ssgovern.core.raft.state import Accepted
 from ssgovern.model import NodeId
-from ssgovern.raft import HardState, Message, Raft, RaftConfig, RaftEntry, RaftLog, Ready
-from ssgovern.raft.follower import RaftFollower
-from ssgovern.raft.leader import Leader
-from ssgovern.raft.messages import Heartbeat, HeartbeatAnswer, PreVote, Vote
-from ssgovern.raft.progress import FollowerProgress
-from ssgovern.raft.state import Accepted
 
 
 class _VoteNotPersisted(Raft):

@@ -23,8 +23,7 @@ import zlib
 from collections import Counter
 from typing import Final
 
-from ssgovern.model import NodeId
-from ssgovern.raft import (
+from ssgovern.core.raft import (
     HardState,
     Message,
     Raft,
@@ -35,6 +34,7 @@ from ssgovern.raft import (
     SafetyViolationError,
     Snapshot,
 )
+from ssgovern.model import NodeId
 from ssgovern.sim.cores.raft_mutants import MUTANTS
 from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
 

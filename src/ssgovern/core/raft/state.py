@@ -13,9 +13,9 @@ from enum import StrEnum
 from typing import NamedTuple, TypeAlias
 
 from ssgovern import limits
+from ssgovern.core.raft.log import RaftLog
+from ssgovern.core.raft.messages import HardState, Message
 from ssgovern.model import NodeId
-from ssgovern.raft.log import RaftLog
-from ssgovern.raft.messages import HardState, Message
 
 Jitter: TypeAlias = Callable[[int], int]
 """Returns a random number in [0, n), like `randrange`."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from ssgovern.core.raft import RaftConfig, Snapshot
+from ssgovern.core.raft.progress import FollowerMode, FollowerProgress
+from ssgovern.core.raft.reads import Reads
 from ssgovern.model import NodeId
-from ssgovern.raft import RaftConfig, Snapshot
-from ssgovern.raft.progress import FollowerMode, FollowerProgress
-from ssgovern.raft.reads import Reads
 
 
 def nodes(*ids: int) -> tuple[NodeId, ...]:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from enum import Enum
 
-from ssgovern.raft.messages import Snapshot
+from ssgovern.core.raft.messages import Snapshot
 
 
 class FollowerMode(Enum):

@@ -5,11 +5,11 @@ and returns the resulting work as a `Ready` batch. The driver does all I/O and s
 jitter.
 """
 
-from ssgovern.raft.core import Raft, RaftRole, Ready
-from ssgovern.raft.log import RaftLog
-from ssgovern.raft.membership import RaftConfig
-from ssgovern.raft.messages import HardState, Message, RaftEntry, Snapshot, describe
-from ssgovern.raft.state import Accepted, RaftSettings, Refusal, SafetyViolationError
+from ssgovern.core.raft.core import Raft, RaftRole, Ready
+from ssgovern.core.raft.log import RaftLog
+from ssgovern.core.raft.membership import RaftConfig
+from ssgovern.core.raft.messages import HardState, Message, RaftEntry, Snapshot, describe
+from ssgovern.core.raft.state import Accepted, RaftSettings, Refusal, SafetyViolationError
 
 __all__ = [
     "Accepted",

@@ -22,11 +22,10 @@ from collections.abc import Iterable
 from enum import Enum
 from typing import NamedTuple, assert_never
 
-from ssgovern.model import NodeId
-from ssgovern.raft.follower import RaftFollower
-from ssgovern.raft.leader import Leader
-from ssgovern.raft.log import RaftLog
-from ssgovern.raft.messages import (
+from ssgovern.core.raft.follower import RaftFollower
+from ssgovern.core.raft.leader import Leader
+from ssgovern.core.raft.log import RaftLog
+from ssgovern.core.raft.messages import (
     Append,
     AppendAnswer,
     HardState,
@@ -44,7 +43,7 @@ from ssgovern.raft.messages import (
     Vote,
     VoteAnswer,
 )
-from ssgovern.raft.state import (
+from ssgovern.core.raft.state import (
     Accepted,
     Jitter,
     RaftSettings,
@@ -52,6 +51,7 @@ from ssgovern.raft.state import (
     Refusal,
     SafetyViolationError,
 )
+from ssgovern.model import NodeId
 
 GONE_TICKS = 3
 """The number of ticks allowed for all voters to notice that their leader's process has exited."""

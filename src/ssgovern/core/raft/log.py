@@ -15,9 +15,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from ssgovern.core.raft.membership import RaftConfig
+from ssgovern.core.raft.messages import RaftEntry, Snapshot
 from ssgovern.model import NodeId
-from ssgovern.raft.membership import RaftConfig
-from ssgovern.raft.messages import RaftEntry, Snapshot
 
 
 class RaftLog:

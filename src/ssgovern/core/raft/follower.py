@@ -6,8 +6,8 @@ commit index advances only over entries known to match that leader's log.
 
 from __future__ import annotations
 
-from ssgovern.raft.membership import RaftConfig
-from ssgovern.raft.messages import (
+from ssgovern.core.raft.membership import RaftConfig
+from ssgovern.core.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
@@ -17,7 +17,7 @@ from ssgovern.raft.messages import (
     SnapshotAnswer,
     SnapshotPiece,
 )
-from ssgovern.raft.state import RaftState, SafetyViolationError
+from ssgovern.core.raft.state import RaftState, SafetyViolationError
 
 
 class _IncomingSnapshot:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple, TypeAlias
 
+from ssgovern.core.raft.membership import RaftConfig
 from ssgovern.model import NodeId
-from ssgovern.raft.membership import RaftConfig
 
 Payload: TypeAlias = bytes | RaftConfig | None
 """A command, a membership change, or None for a new leader's no-op entry."""

@@ -7,8 +7,7 @@ from collections.abc import Iterator
 import pytest
 from support.raft_group import CLUSTER, Group
 
-from ssgovern.model import NodeId
-from ssgovern.raft import (
+from ssgovern.core.raft import (
     Accepted,
     HardState,
     Raft,
@@ -19,7 +18,7 @@ from ssgovern.raft import (
     SafetyViolationError,
     Snapshot,
 )
-from ssgovern.raft.messages import (
+from ssgovern.core.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
@@ -31,7 +30,8 @@ from ssgovern.raft.messages import (
     Vote,
     VoteAnswer,
 )
-from ssgovern.raft.state import STORY_LINES_MAX
+from ssgovern.core.raft.state import STORY_LINES_MAX
+from ssgovern.model import NodeId
 
 ONE, TWO, THREE, FOUR = NodeId(1), NodeId(2), NodeId(3), NodeId(4)
 

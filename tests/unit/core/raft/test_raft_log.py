@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssgovern.core.raft import RaftConfig, RaftEntry, RaftLog, Snapshot
 from ssgovern.model import NodeId
-from ssgovern.raft import RaftConfig, RaftEntry, RaftLog, Snapshot
 
 THREE = RaftConfig((NodeId(1), NodeId(2), NodeId(3)))
 FOUR = THREE._replace(learners=(NodeId(4),))

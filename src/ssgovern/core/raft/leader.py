@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ssgovern.model import NodeId
-from ssgovern.raft.membership import RaftConfig
-from ssgovern.raft.messages import (
+from ssgovern.core.raft.membership import RaftConfig
+from ssgovern.core.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
@@ -25,9 +24,10 @@ from ssgovern.raft.messages import (
     SnapshotPiece,
     TimeoutNow,
 )
-from ssgovern.raft.progress import FollowerMode, FollowerProgress
-from ssgovern.raft.reads import Reads
-from ssgovern.raft.state import Accepted, RaftState, Refusal
+from ssgovern.core.raft.progress import FollowerMode, FollowerProgress
+from ssgovern.core.raft.reads import Reads
+from ssgovern.core.raft.state import Accepted, RaftState, Refusal
+from ssgovern.model import NodeId
 
 
 class Leader:
