@@ -25,6 +25,8 @@ from ssgovern.controller.state import (
     RowsChanged,
 )
 from ssgovern.controller.state import Record as Decision
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.push_driver import PushDriver
@@ -37,8 +39,6 @@ from ssgovern.node.shards.replica_driver import Snapshots
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import Proposal
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService

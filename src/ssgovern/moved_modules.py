@@ -14,6 +14,7 @@ from types import ModuleType
 
 MOVED = {
     "raft": "core.raft",
+    "replication": "core.replication",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -5,10 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.errors import RemoteProtocolError
-from ssgovern.limits import EPOCH_MAX, REVISION_MAX
-from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
-from ssgovern.replication.codec import (
+from ssgovern.core.replication.codec import (
     SnapshotAssembler,
     chunks_of,
     decode_batch,
@@ -16,7 +13,7 @@ from ssgovern.replication.codec import (
     encode_snapshot_pieces,
     state_of,
 )
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Appended,
     AppendEntries,
     Fenced,
@@ -25,6 +22,9 @@ from ssgovern.replication.messages import (
     Mismatch,
     ShardEntry,
 )
+from ssgovern.errors import RemoteProtocolError
+from ssgovern.limits import EPOCH_MAX, REVISION_MAX
+from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 
 ME, NODE_EPOCH = NodeId(300), 7
 SHARD_IDS = st.integers(0, SHARDS - 1).map(ShardId)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capability import make_part, with_entries
+from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.errors import (
     DiskFullError,
     OverloadedError,
@@ -29,8 +31,6 @@ from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
-from ssgovern.replication.primary import Proposal, Waiter
-from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.service.registry import RegistryService

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
     OutcomeUnknownError,
@@ -26,7 +27,6 @@ from ssgovern.errors import (
 from ssgovern.model import Outcome, Reach, SessionId, ShardId, shard_of
 from ssgovern.registry.sessions import ServerSession, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import validation
 from ssgovern.service.placement import Placement
 from ssgovern.wire.codec import error_to_wire

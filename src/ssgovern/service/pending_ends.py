@@ -14,8 +14,8 @@ from __future__ import annotations
 
 from itertools import islice
 
+from ssgovern.core.replication.primary import Proposal
 from ssgovern.model import Outcome, SessionId, ShardId
-from ssgovern.replication.primary import Proposal
 from ssgovern.wire.pb import log_pb2
 
 

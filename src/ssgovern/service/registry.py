@@ -17,6 +17,7 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.capability import make_part
+from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
@@ -38,7 +39,6 @@ from ssgovern.registry.events import RecentEvents
 from ssgovern.registry.sessions import Connection, ServerSession, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
-from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import sizes, validation
 from ssgovern.service.companions import companions_of
 from ssgovern.service.directories import Directories

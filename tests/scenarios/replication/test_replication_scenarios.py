@@ -18,8 +18,7 @@ from pathlib import Path
 import pytest
 from support.scenes import Stage, check, scenarios
 
-from ssgovern.model import NodeId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Appended,
     AppendEntries,
     Assigned,
@@ -30,7 +29,8 @@ from ssgovern.replication.messages import (
     Mismatch,
     ProposeInSync,
 )
-from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.model import NodeId
 from ssgovern.sim.cores.replication_controller import (
     CONTROLLER,
     HeldParcel,

@@ -19,6 +19,9 @@ from ssgovern.api.native.server import NativeServer
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capability import make_part
 from ssgovern.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
+from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.runs import decode_runs, encode_run
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import DiskFullError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity
@@ -35,9 +38,6 @@ from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
-from ssgovern.replication.primary import NO_WAITER, Proposal
-from ssgovern.replication.runs import decode_runs, encode_run
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService

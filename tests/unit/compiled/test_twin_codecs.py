@@ -12,9 +12,9 @@ from random_histories import dump
 
 from ssgovern import compiled, limits
 from ssgovern.capabilities.telemetry.ingest.span_groups import group_spans
+from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.model import ServiceKey, ShardId
-from ssgovern.replication.primary import NO_WAITER, Proposal
-from ssgovern.replication.runs import decode_runs, encode_run
 from ssgovern.storage.format import LogEntry, encode_records
 from ssgovern.storage.wal import _note_ends
 from ssgovern.wire.codec import encode

@@ -26,6 +26,21 @@ from ssgovern.controller.state import (
     Record,
     RowsChanged,
 )
+from ssgovern.core.replication.codec import (
+    SnapshotAssembler,
+    decode_batch,
+    encode_batch,
+    encode_snapshot_pieces,
+)
+from ssgovern.core.replication.messages import (
+    Appended,
+    AppendEntries,
+    InstallSnapshot,
+    Message,
+    ShardEntry,
+)
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
 from ssgovern.node.membership.metadata import Metadata, MetadataChange
@@ -36,21 +51,6 @@ from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.codec import (
-    SnapshotAssembler,
-    decode_batch,
-    encode_batch,
-    encode_snapshot_pieces,
-)
-from ssgovern.replication.messages import (
-    Appended,
-    AppendEntries,
-    InstallSnapshot,
-    Message,
-    ShardEntry,
-)
-from ssgovern.replication.primary import Proposal
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.storage.format import COMMITTED, LogEntry
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.frames import MessageType

@@ -11,6 +11,7 @@ import pytest
 from support.builders import epoch_started, registered, sole_primary
 
 from ssgovern import limits
+from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import (
     DiskFullError,
     OverloadedError,
@@ -20,7 +21,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId, Outcome, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
-from ssgovern.replication.primary import Proposal
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.storage.format import LogEntry

@@ -9,13 +9,13 @@ from hosting import ME, OTHER, SHARD, Asked, FakeWal, settle
 from support.nodes import run_world
 
 from ssgovern import limits
+from ssgovern.core.replication.messages import Assigned, Member
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, Outcome
 from ssgovern.node.shards.log_driver import LogDriver, Write
-from ssgovern.replication.messages import Assigned, Member
-from ssgovern.replication.primary import Proposal
-from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.storage.format import LogEntry
 from ssgovern.wire.pb import log_pb2
 

@@ -22,11 +22,17 @@ from support.builders import registered
 from support.nodes import run_world
 
 from ssgovern import limits
+from ssgovern.core.replication.codec import SnapshotAssembler, decode_batch
+from ssgovern.core.replication.messages import (
+    Appended,
+    AppendEntries,
+    Message,
+    Mismatch,
+    ShardEntry,
+)
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ServiceKey, ShardId
 from ssgovern.node.shards.replication_sender import ControllerRequests, Outbox
-from ssgovern.replication.codec import SnapshotAssembler, decode_batch
-from ssgovern.replication.messages import Appended, AppendEntries, Message, Mismatch, ShardEntry
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import peer_pb2
 

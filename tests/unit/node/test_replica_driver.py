@@ -7,8 +7,8 @@ import asyncio
 from hosting import OTHER, PEER, SHARD, Hosting, body_of, row, settle, simulate, state_with
 
 from ssgovern import limits
+from ssgovern.core.replication.messages import Appended, AppendEntries, ShardEntry
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.replication.messages import Appended, AppendEntries, ShardEntry
 from ssgovern.storage.format import CUT, ENTRY, EPOCH
 
 

@@ -7,11 +7,11 @@ import asyncio
 from hosting import FakeLinks
 
 from ssgovern import limits
+from ssgovern.core.replication.codec import decode_batch
+from ssgovern.core.replication.messages import Appended, AppendEntries, Message, ShardEntry
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.node.shards.replication_sender import ControllerRequests, Outbox
-from ssgovern.replication.codec import decode_batch
-from ssgovern.replication.messages import Appended, AppendEntries, Message, ShardEntry
 
 ME, PEER, THIRD = NodeId(1), NodeId(2), NodeId(3)
 SHARD = ShardId(7)

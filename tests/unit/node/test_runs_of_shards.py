@@ -8,11 +8,11 @@ import pytest
 from hosting import ME, OTHER, PEER, SHARD, THIRD, Hosting, body_of, row, settle, simulate
 
 from ssgovern import limits
+from ssgovern.core.replication.codec import PeerBatch, decode_batch, encode_short_batch
+from ssgovern.core.replication.messages import Appended, AppendEntries, Fenced, Mismatch, ShardEntry
+from ssgovern.core.replication.runs import Held, Run, encode_held, encode_run
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId
 from ssgovern.node.shards.replication_sender import Outbox
-from ssgovern.replication.codec import PeerBatch, decode_batch, encode_short_batch
-from ssgovern.replication.messages import Appended, AppendEntries, Fenced, Mismatch, ShardEntry
-from ssgovern.replication.runs import Held, Run, encode_held, encode_run
 
 BOTH = (SHARD, OTHER)
 

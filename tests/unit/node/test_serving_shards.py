@@ -25,10 +25,10 @@ from hosting import (
 
 from ssgovern import limits
 from ssgovern.controller.state import ClusterSettings, NodeRegistered, NodesFenced, SettingsChanged
+from ssgovern.core.replication.messages import Appended, ShardEntry
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
-from ssgovern.replication.messages import Appended, ShardEntry
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.frames import MessageType
 
 

@@ -22,9 +22,9 @@ from hosting import (
 
 from ssgovern import limits
 from ssgovern.controller.state import NodeRegistered
+from ssgovern.core.replication.messages import Appended, AppendEntries, Fenced, ShardEntry
 from ssgovern.errors import DiskFullError, OutcomeUnknownError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.replication.messages import Appended, AppendEntries, Fenced, ShardEntry
 from ssgovern.storage.format import COMMITTED, CUT, ENTRY, EPOCH, committed_record
 from ssgovern.wire.frames import MessageType
 

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from hosting import PEER, SHARD, Hosting, simulate
 
+from ssgovern.core.replication.codec import SnapshotAssembler, encode_snapshot_pieces
 from ssgovern.model import LogPosition, ShardId
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.shards import snapshot_transfer
-from ssgovern.replication.codec import SnapshotAssembler, encode_snapshot_pieces
 
 
 def test_an_oversized_snapshot_is_logged(

@@ -7,9 +7,9 @@ from typing import Any, TypeVar
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from ssgovern.core.replication.messages import ShardEntry
+from ssgovern.core.replication.runs import encode_held, encode_run
 from ssgovern.model import ShardId
-from ssgovern.replication.messages import ShardEntry
-from ssgovern.replication.runs import encode_held, encode_run
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import log_pb2, metadata_pb2, model_pb2, native_pb2, peer_pb2

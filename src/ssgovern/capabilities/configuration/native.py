@@ -26,10 +26,10 @@ from ssgovern.capabilities.configuration.validating.group_schemas import (
     NotCachedError,
 )
 from ssgovern.capabilities.configuration.validating.validation import validate
+from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey, check_name
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
-from ssgovern.replication.primary import Proposal
 from ssgovern.service.audit import Changed
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire

@@ -37,6 +37,7 @@ from ssgovern.capabilities.configuration.validating.formats import (
 )
 from ssgovern.capabilities.configuration.validating.group_schemas import GroupSchemas, text_of
 from ssgovern.capabilities.configuration.validating.validation import WITH_SCHEMA, Text, Validation
+from ssgovern.core.replication.primary import Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -56,7 +57,6 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
-from ssgovern.replication.primary import Waiter
 from ssgovern.service import validation
 from ssgovern.service.access import person_of
 from ssgovern.service.audit import Changed

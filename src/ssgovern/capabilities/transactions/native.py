@@ -23,9 +23,9 @@ from ssgovern.capabilities.transactions.ids import (
 )
 from ssgovern.capabilities.transactions.rights import InitiatorRights
 from ssgovern.capabilities.transactions.service import TransactionService
+from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
-from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import transactions_pb2 as pb

@@ -23,10 +23,10 @@ from ssgovern.capabilities.transactions.log import Transactions
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
 from ssgovern.capabilities.transactions.validation import check_size, short_reason
+from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.node.lifecycle import RunContext
-from ssgovern.replication.primary import NO_WAITER, Waiter
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb

@@ -19,6 +19,7 @@ from pydantic.fields import FieldInfo
 
 from ssgovern import limits
 from ssgovern.capability import with_component
+from ssgovern.core.replication.messages import ACKS_ALL
 from ssgovern.errors import ConfigError
 from ssgovern.model.names import DEFAULT_NAMESPACE
 from ssgovern.node.config import values
@@ -29,7 +30,6 @@ from ssgovern.node.config.topology import (
     parse_candidates,
     parse_seeds,
 )
-from ssgovern.replication.messages import ACKS_ALL
 
 ENV_PREFIX = "SS_GOVERN_"
 LISTEN_PORT = 7420

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import NodeId
 from ssgovern.node.metrics.histogram import Histogram
-from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.wire.pb import native_pb2
 
 

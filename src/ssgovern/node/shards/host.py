@@ -26,21 +26,8 @@ from ssgovern import limits
 from ssgovern.controller.codec import in_sync_to_wire, resigned_to_wire
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
-from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
-from ssgovern.node.shards.applier import Applier
-from ssgovern.node.shards.hosted import HostedShard, HostedShards
-from ssgovern.node.shards.log_driver import LogDriver, Write
-from ssgovern.node.shards.replica_driver import ReplicaDriver, Snapshots
-from ssgovern.node.shards.replication_sender import (
-    AskController,
-    ControllerRequests,
-    Outbox,
-    ReplicationLinks,
-)
-from ssgovern.node.shards.snapshot_transfer import SnapshotReceiver, SnapshotSender
-from ssgovern.replication.codec import decode_batch
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.codec import decode_batch
+from ssgovern.core.replication.messages import (
     ACKS_ALL,
     Appended,
     AppendEntries,
@@ -57,10 +44,23 @@ from ssgovern.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.replication.primary import NO_WAITER, Proposal
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.replication.runs import Held, Run, append_of, appended_of
+from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.core.replication.runs import Held, Run, append_of, appended_of
+from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
+from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
+from ssgovern.node.shards.applier import Applier
+from ssgovern.node.shards.hosted import HostedShard, HostedShards
+from ssgovern.node.shards.log_driver import LogDriver, Write
+from ssgovern.node.shards.replica_driver import ReplicaDriver, Snapshots
+from ssgovern.node.shards.replication_sender import (
+    AskController,
+    ControllerRequests,
+    Outbox,
+    ReplicationLinks,
+)
+from ssgovern.node.shards.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.storage.format import cut_record
 from ssgovern.wire.codec import encode

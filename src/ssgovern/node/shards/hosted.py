@@ -16,15 +16,15 @@ from collections.abc import Mapping, Sequence
 from ssgovern import limits
 from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.standalone import decide_shard_map
+from ssgovern.core.replication.messages import Assigned, Effect, Member, Message
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.replicated import ReplicatedPrimary
+from ssgovern.core.replication.runs import Held
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.shards.replication_sender import size_of
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.messages import Assigned, Effect, Member, Message
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.replicated import ReplicatedPrimary
-from ssgovern.replication.runs import Held
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.storage.format import LogEntry
 
 

@@ -21,16 +21,8 @@ from typing import NamedTuple, Protocol, assert_never
 
 from ssgovern import limits
 from ssgovern.capability import make_part
-from ssgovern.errors import DiskFullError
-from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.node.shards.applier import Applier
-from ssgovern.node.shards.hosted import HostedShard
-from ssgovern.node.shards.log_driver import LogDriver, Write
-from ssgovern.node.shards.replication_sender import Outbox
-from ssgovern.registry.snapshot import restore_chunk
-from ssgovern.registry.state import ShardState
-from ssgovern.replication.codec import chunks_of
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.codec import chunks_of
+from ssgovern.core.replication.messages import (
     Apply,
     Commit,
     Effect,
@@ -43,8 +35,16 @@ from ssgovern.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.runs import Held, ReceivedRun
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.runs import Held, ReceivedRun
+from ssgovern.errors import DiskFullError
+from ssgovern.model import LogPosition, NodeId, ShardId
+from ssgovern.node.shards.applier import Applier
+from ssgovern.node.shards.hosted import HostedShard
+from ssgovern.node.shards.log_driver import LogDriver, Write
+from ssgovern.node.shards.replication_sender import Outbox
+from ssgovern.registry.snapshot import restore_chunk
+from ssgovern.registry.state import ShardState
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.wire.pb import log_pb2

@@ -15,11 +15,18 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol
 
 from ssgovern import limits
+from ssgovern.core.replication.codec import EncodedAppends, encode_batch, encode_short_batch
+from ssgovern.core.replication.messages import AppendEntries, InstallSnapshot, Message
+from ssgovern.core.replication.runs import (
+    Held,
+    Run,
+    append_of,
+    appended_of,
+    encode_held,
+    encode_run,
+)
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.replication.codec import EncodedAppends, encode_batch, encode_short_batch
-from ssgovern.replication.messages import AppendEntries, InstallSnapshot, Message
-from ssgovern.replication.runs import Held, Run, append_of, appended_of, encode_held, encode_run
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 

@@ -7,21 +7,21 @@ import logging
 from collections.abc import Iterator, Sequence
 
 from ssgovern import limits
+from ssgovern.core.replication.codec import (
+    SnapshotAssembler,
+    encode_snapshot_end,
+    encode_snapshot_pieces,
+)
+from ssgovern.core.replication.messages import (
+    InstallSnapshot,
+    SendSnapshot,
+)
+from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.replication_sender import ReplicationLinks
 from ssgovern.registry.snapshot import Captured, capture, encode_chunks
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.codec import (
-    SnapshotAssembler,
-    encode_snapshot_end,
-    encode_snapshot_pieces,
-)
-from ssgovern.replication.messages import (
-    InstallSnapshot,
-    SendSnapshot,
-)
-from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 

@@ -36,15 +36,15 @@ from ssgovern.client.registering.claims import ShardClaims
 from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.safety import SafetyRules
 from ssgovern.controller.state import ClusterState
+from ssgovern.core.replication.messages import AppendEntries, Effect, Send
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.replica_driver import ReplicaDriver, _RunsWork
 from ssgovern.registry.sessions import ServerSession, SessionTable
-from ssgovern.replication.messages import AppendEntries, Effect, Send
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
 from ssgovern.storage.format import LogEntry

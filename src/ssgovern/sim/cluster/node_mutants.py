@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import Sequence
 
 from ssgovern.client.registering.holdings import Holdings
+from ssgovern.core.replication.primary import NO_WAITER, Waiter
+from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
 from ssgovern.node.node import Node
 from ssgovern.node.shards import snapshot_driver
@@ -17,8 +19,6 @@ from ssgovern.registry.sessions import Connection, ServerSession, SessionCounts,
 from ssgovern.registry.snapshot import Captured, capture
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import CatchUp, TopicChange
-from ssgovern.replication.primary import NO_WAITER, Waiter
-from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.service import validation
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import PushReceiver

@@ -12,15 +12,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from ssgovern.model import NodeId, ShardId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Assigned,
     InSyncRefused,
     Member,
     Message,
     ProposeInSync,
 )
-from ssgovern.replication.runs import Held, Run
+from ssgovern.core.replication.runs import Held, Run
+from ssgovern.model import NodeId, ShardId
 
 SHARD: Final = ShardId(7)
 CONTROLLER: Final = NodeId(0)

@@ -15,8 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     ACKS_ALL,
     Appended,
     AppendEntries,
@@ -37,11 +36,12 @@ from ssgovern.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.replication.primary import Proposal
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.replication.runs import append_of, appended_of
-from ssgovern.replication.shard_log import ShardLog
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.core.replication.runs import append_of, appended_of
+from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome
 from ssgovern.sim.cores.replication_controller import (
     CONTROLLER,
     SHARD,

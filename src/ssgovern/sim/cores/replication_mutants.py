@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from ssgovern.model import NodeId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     AppendEntries,
     Assigned,
     Effect,
@@ -17,10 +16,11 @@ from ssgovern.replication.messages import (
     Member,
     ProposeInSync,
 )
-from ssgovern.replication.primary import Proposal, Waiter
-from ssgovern.replication.progress import ReplicaProgress
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.replicated import ReplicatedPrimary
+from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.progress import ReplicaProgress
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.replicated import ReplicatedPrimary
+from ssgovern.model import NodeId
 from ssgovern.sim.cores.replication_controller import ModelController
 from ssgovern.sim.cores.replication_model import Cores
 from ssgovern.wire.records import Record

@@ -17,9 +17,9 @@ import random
 from collections import deque
 from typing import Final
 
+from ssgovern.core.replication.messages import ACKS_ALL
+from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.model import NodeId
-from ssgovern.replication.messages import ACKS_ALL
-from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.sim.cores.replication_controller import CONTROLLER
 from ssgovern.sim.cores.replication_model import ModelCluster, ModelNode
 from ssgovern.sim.cores.replication_mutants import HONEST, MUTANTS, ReplicationMutant

@@ -20,10 +20,10 @@ from ssgovern.capabilities.configuration.releasing.releases import (
     attempt_to_wire,
 )
 from ssgovern.capabilities.configuration.service import ConfigService
+from ssgovern.core.replication.primary import NO_WAITER
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
-from ssgovern.replication.primary import NO_WAITER
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType

@@ -7,10 +7,7 @@ from typing import Any
 
 import pytest
 
-from ssgovern.errors import RemoteProtocolError
-from ssgovern.limits import EPOCH_MAX, REVISION_MAX, WAL_RECORD_BYTES_MAX
-from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.replication.codec import (
+from ssgovern.core.replication.codec import (
     EncodedAppends,
     SnapshotAssembler,
     chunks_of,
@@ -18,7 +15,10 @@ from ssgovern.replication.codec import (
     encode_batch,
     encode_snapshot_pieces,
 )
-from ssgovern.replication.messages import AppendEntries, ShardEntry
+from ssgovern.core.replication.messages import AppendEntries, ShardEntry
+from ssgovern.errors import RemoteProtocolError
+from ssgovern.limits import EPOCH_MAX, REVISION_MAX, WAL_RECORD_BYTES_MAX
+from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.wire.pb import peer_pb2
 
 SENDER = NodeId(2)

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssgovern.core.replication.messages import ShardEntry
+from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import LogPosition, ShardId
-from ssgovern.replication.messages import ShardEntry
-from ssgovern.replication.shard_log import ShardLog
 
 
 @pytest.fixture

@@ -27,10 +27,10 @@ from typing import Final, TypeAlias
 
 from ssgovern import limits
 from ssgovern.compiled import twin
+from ssgovern.core.replication.messages import Appended, AppendEntries, LogItem
+from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
-from ssgovern.replication.messages import Appended, AppendEntries, LogItem
-from ssgovern.replication.primary import Proposal
 from ssgovern.storage.format import ENTRY, LogEntry
 
 Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]

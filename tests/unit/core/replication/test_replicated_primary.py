@@ -7,9 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 import pytest
 from support.builders import epoch_started
 
-from ssgovern.errors import OverloadedError, ShardMovedError, ShardUnavailableError
-from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Appended,
     AppendEntries,
     Assigned,
@@ -25,9 +23,11 @@ from ssgovern.replication.messages import (
     ShardEntry,
     StepDown,
 )
-from ssgovern.replication.primary import Proposal
-from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.replication.shard_log import ShardLog
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.errors import OverloadedError, ShardMovedError, ShardUnavailableError
+from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
 
 SHARD = ShardId(7)
 ME, B, C = NodeId(1), NodeId(2), NodeId(3)

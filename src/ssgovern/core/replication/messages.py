@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
+from ssgovern.core.replication.primary import Proposal
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.replication.primary import Proposal
 
 
 class LogItem(Protocol):

@@ -16,8 +16,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Appended,
     AppendEntries,
     Apply,
@@ -31,7 +30,8 @@ from ssgovern.replication.messages import (
     Persist,
     Send,
 )
-from ssgovern.replication.shard_log import ShardLog
+from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.model import LogPosition, NodeId, ShardId
 
 STORY_LINES = 32
 

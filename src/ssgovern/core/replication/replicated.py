@@ -23,14 +23,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ssgovern.errors import (
-    OverloadedError,
-    ShardMovedError,
-    ShardUnavailableError,
-    SsGovernError,
-)
-from ssgovern.model import LogPosition, NodeId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     ACKS_ALL,
     Appended,
     AppendEntries,
@@ -47,10 +40,17 @@ from ssgovern.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.replication.primary import Proposal, Waiter
-from ssgovern.replication.progress import ReplicaMode, ReplicaProgress
-from ssgovern.replication.runs import Run
-from ssgovern.replication.shard_log import ShardLog
+from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.progress import ReplicaMode, ReplicaProgress
+from ssgovern.core.replication.runs import Run
+from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.errors import (
+    OverloadedError,
+    ShardMovedError,
+    ShardUnavailableError,
+    SsGovernError,
+)
+from ssgovern.model import LogPosition, NodeId
 from ssgovern.wire.records import Record
 
 STORY_LINES = 32

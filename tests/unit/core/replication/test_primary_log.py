@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 from support.builders import epoch_started, sole_primary
 
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
-from ssgovern.replication.primary import Proposal
-from ssgovern.replication.replicated import ReplicatedPrimary
 
 ME = NodeId(1)
 

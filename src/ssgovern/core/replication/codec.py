@@ -13,9 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ssgovern import limits
-from ssgovern.errors import RemoteProtocolError
-from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Appended,
     AppendEntries,
     Fenced,
@@ -24,7 +22,9 @@ from ssgovern.replication.messages import (
     Mismatch,
     ShardEntry,
 )
-from ssgovern.replication.runs import Held, ReceivedRun, decode_held, decode_runs
+from ssgovern.core.replication.runs import Held, ReceivedRun, decode_held, decode_runs
+from ssgovern.errors import RemoteProtocolError
+from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.wire.codec import MALFORMED
 from ssgovern.wire.handmade import append_entries, appended, replication_batch
 from ssgovern.wire.pb import peer_pb2

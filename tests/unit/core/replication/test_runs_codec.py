@@ -10,10 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern import limits
+from ssgovern.core.replication.messages import ShardEntry
+from ssgovern.core.replication.runs import (
+    Held,
+    Run,
+    decode_held,
+    decode_runs,
+    encode_held,
+    encode_run,
+)
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, ShardId
-from ssgovern.replication.messages import ShardEntry
-from ssgovern.replication.runs import Held, Run, decode_held, decode_runs, encode_held, encode_run
 from ssgovern.storage.format import LogEntry
 
 shards = st.integers(0, SHARDS - 1).map(ShardId)

@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.replication.messages import (
+from ssgovern.core.replication.messages import (
     Appended,
     AppendEntries,
     Apply,
@@ -21,8 +20,9 @@ from ssgovern.replication.messages import (
     Send,
     ShardEntry,
 )
-from ssgovern.replication.replica import ReplicaLog
-from ssgovern.replication.shard_log import ShardLog
+from ssgovern.core.replication.replica import ReplicaLog
+from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.model import LogPosition, NodeId, ShardId
 
 ME, PRIMARY, OTHER = NodeId(2), NodeId(1), NodeId(3)
 SHARD = ShardId(7)

@@ -11,8 +11,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Sequence
 
+from ssgovern.core.replication.messages import LogItem
 from ssgovern.model import LogPosition, ShardId
-from ssgovern.replication.messages import LogItem
 
 
 def _epoch_of(entry: LogItem) -> int:
