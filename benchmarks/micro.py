@@ -17,7 +17,7 @@ from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import make_part
 from ssgovern.cli.bench.load import hello
-from ssgovern.controller.access import EMPTY_ACCESS
+from ssgovern.core.controller.access import EMPTY_ACCESS
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity

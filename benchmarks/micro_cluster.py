@@ -14,9 +14,9 @@ from typing import cast
 
 from benchmarks.micro import NoDiskWal, reference_us
 from ssgovern.capability import make_part
-from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.codec import encode_entry
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
     Change,
     ClusterSettings,
     Founded,
@@ -24,7 +24,7 @@ from ssgovern.controller.state import (
     NodeRow,
     RowsChanged,
 )
-from ssgovern.controller.state import Record as Decision
+from ssgovern.core.controller.state import Record as Decision
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of

@@ -15,6 +15,7 @@ from types import ModuleType
 MOVED = {
     "raft": "core.raft",
     "replication": "core.replication",
+    "controller": "core.controller",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

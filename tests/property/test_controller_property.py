@@ -5,15 +5,15 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.controller.codec import (
+from ssgovern.core.controller.codec import (
     decode_record,
     decode_snapshot,
     encode_record,
     encode_snapshot,
 )
-from ssgovern.controller.placement import shares
-from ssgovern.controller.rows import PlacementRow, placed, promoted, row_fault, with_in_sync
-from ssgovern.controller.state import ClusterSettings, Record, RowsChanged
+from ssgovern.core.controller.placement import shares
+from ssgovern.core.controller.rows import PlacementRow, placed, promoted, row_fault, with_in_sync
+from ssgovern.core.controller.state import ClusterSettings, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.controller_scale import TameCluster
 

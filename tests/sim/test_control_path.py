@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,

@@ -17,7 +17,7 @@ import pytest
 from ssgovern.client.connecting.links import NodeLink
 from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import Registry, connect
-from ssgovern.controller.rows import PlacementRow
+from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.model import NodeId, ServiceKey, SessionId, shard_of
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.node import Node

@@ -6,7 +6,7 @@ import httpx
 
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
-from ssgovern.controller.access import AccessState, Grant, Role, Token, User
+from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.service.access import Access, token_hash
 from ssgovern.service.audit import Audit
 from ssgovern.service.roles import ACTIONS

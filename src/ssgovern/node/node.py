@@ -27,7 +27,7 @@ from ssgovern.client.connecting.credentials import ChallengeResponder
 from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.client.registry import Registry, connect
 from ssgovern.compiled import HOT_PATH
-from ssgovern.controller.access import AccessState
+from ssgovern.core.controller.access import AccessState
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,

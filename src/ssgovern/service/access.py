@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capability import capabilities, with_component
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     ADMIN,
     ANY,
     EMPTY_ACCESS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ssgovern.controller.access import AccessState, Grant, User
+from ssgovern.core.controller.access import AccessState, Grant, User
 from ssgovern.service.audit import Changed
 from ssgovern.wire.pb import access_pb2, native_pb2
 

@@ -13,8 +13,8 @@ from itertools import islice
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
     AccessChanged,
     Founded,
     NodeMarked,

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from ssgovern.capability import capabilities
-from ssgovern.controller.access import ADMIN, ANY, AccessState, Grant, Role
+from ssgovern.core.controller.access import ADMIN, ANY, AccessState, Grant, Role
 
 ACTIONS = (*(action for each in capabilities().values() for action in each.actions), ADMIN)
 """All actions that a role can grant, in display order. No action implies another."""

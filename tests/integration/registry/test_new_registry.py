@@ -15,7 +15,7 @@ from support.processes import NodeProcess
 from support.waiting import wait_until
 
 import ssgovern.blocking
-from ssgovern.controller.rows import first_epoch
+from ssgovern.core.controller.rows import first_epoch
 
 SERVICES = "/api/v1/namespaces/default"
 SHOP = f"{SERVICES}/services/default/shop"

@@ -18,13 +18,13 @@ from pathlib import Path
 import pytest
 from support.scenes import Stage, check, scenarios
 
-from ssgovern.controller.codec import decode_record, encode_record
-from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.replicas import InSyncRequest
-from ssgovern.controller.requests import Leave, Stay, Transfer, Unclean
-from ssgovern.controller.safety import Decision
-from ssgovern.controller.state import ClusterSettings, ClusterState
+from ssgovern.core.controller.codec import decode_record, encode_record
+from ssgovern.core.controller.controller import Controller
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.replicas import InSyncRequest
+from ssgovern.core.controller.requests import Leave, Stay, Transfer, Unclean
+from ssgovern.core.controller.safety import Decision
+from ssgovern.core.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.controller_scale import TameCluster

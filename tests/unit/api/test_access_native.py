@@ -23,7 +23,7 @@ from support.nodes import (
 from ssgovern.api.native.access import GUARDS, guarded
 from ssgovern.api.native.server import NativeServer
 from ssgovern.client.operating.access import TokenUses, merged_uses
-from ssgovern.controller.access import AccessState
+from ssgovern.core.controller.access import AccessState
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import token_hash

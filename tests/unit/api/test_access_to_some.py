@@ -16,7 +16,7 @@ from support.nodes import Raw, RefusedError, Stage, config_of, run_world, servin
 from support.waiting import until
 
 import ssgovern
-from ssgovern.controller.access import AccessState, Grant, Role, Token, User
+from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import Access

@@ -8,7 +8,7 @@ from support.access_site import Guarded, bearer
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.error_texts import fault
 from ssgovern.api.http.port.app import HttpApp
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     AccessCommand,
     AccessState,
     RemoveRole,

@@ -20,7 +20,7 @@ from ssgovern.api.http.console.access_forms import (
 from ssgovern.api.http.console.presets import PRESETS, role_of
 from ssgovern.api.http.console.rendering import renderers
 from ssgovern.api.http.console.texts import LANGUAGES, Language
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     EMPTY_ACCESS,
     AccessState,
     Grant,

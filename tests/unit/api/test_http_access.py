@@ -17,7 +17,7 @@ from ssgovern.api.http.operations import OPERATIONS
 from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.port.auth import Gate
-from ssgovern.controller.access import AccessState, Grant, Role, Token, User
+from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode, TooManyAttemptsError
 from ssgovern.model import Reach, ServiceKey, shard_of
 from ssgovern.service.access import Access

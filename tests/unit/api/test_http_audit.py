@@ -10,7 +10,7 @@ from ssgovern import limits
 from ssgovern.api.http.port.auth import CSRF_HEADER
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.subscribers import Subscriber
-from ssgovern.controller.access import AccessState, Grant, Role, Token
+from ssgovern.core.controller.access import AccessState, Grant, Role, Token
 from ssgovern.errors import UnavailableError
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import native_pb2

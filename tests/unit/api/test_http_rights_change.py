@@ -16,7 +16,7 @@ from support.web import in_loop
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
-from ssgovern.controller.access import AccessState, Grant, Role, Token, User
+from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode
 
 CHANGES = "/api/v1/namespaces/prod/changes"

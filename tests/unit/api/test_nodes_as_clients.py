@@ -6,7 +6,7 @@ import pytest
 from support.access_site import HASH, SECRET
 from support.nodes import RefusedError, Stage, simulate
 
-from ssgovern.controller.access import AccessState, Token
+from ssgovern.core.controller.access import AccessState, Token
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.wire.capability import request_to

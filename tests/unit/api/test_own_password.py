@@ -11,8 +11,8 @@ from support.access_site import Guarded, bearer
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.port.app import HttpApp
-from ssgovern.controller.access import AccessChange, User, decide_access
-from ssgovern.controller.access_codec import command_from_wire
+from ssgovern.core.controller.access import AccessChange, User, decide_access
+from ssgovern.core.controller.access_codec import command_from_wire
 from ssgovern.errors import ErrorCode
 from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2

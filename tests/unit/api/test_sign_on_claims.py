@@ -14,7 +14,7 @@ from joserfc.jwk import ECKey, OctKey
 
 from ssgovern.api.http.sign_on import people
 from ssgovern.api.http.sign_on.provider import FlowSecrets, Provider
-from ssgovern.controller import access
+from ssgovern.core.controller import access
 from ssgovern.errors import UnauthenticatedError, UnavailableError
 from ssgovern.node.config import values
 from ssgovern.service.roles import BUILT_IN

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from ssgovern.cli.app import app
-from ssgovern.controller.access import AccessState
+from ssgovern.core.controller.access import AccessState
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import NodeId
 from ssgovern.node.access.passwords import Passwords

@@ -18,7 +18,7 @@ from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capability import make_part
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.core.replication.shard_log import ShardLog

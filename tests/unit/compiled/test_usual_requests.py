@@ -9,7 +9,7 @@ import pytest
 from support.nodes import Stage, for_real
 
 import ssgovern
-from ssgovern.controller.access import AccessState, Grant, Role, Token
+from ssgovern.core.controller.access import AccessState, Grant, Role, Token
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.registry.state import ShardState
 from ssgovern.service.access import new_token

@@ -15,9 +15,9 @@ from support.builders import epoch_started, registered
 from support.nodes import run_world
 
 from ssgovern.capability import make_part
-from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.codec import encode_entry
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
     Change,
     ClusterSettings,
     Founded,

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from ssgovern.controller.state import ClusterState, NodeRow
+from ssgovern.core.controller.state import ClusterState, NodeRow
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.commands import AddCandidate, RemoveCandidate

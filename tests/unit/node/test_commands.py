@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.controller.requests import ChangeSettings, Leave, Stay, Transfer, Unclean
+from ssgovern.core.controller.requests import ChangeSettings, Leave, Stay, Transfer, Unclean
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.candidate.commands import (

@@ -11,8 +11,8 @@ import pytest
 from hosting import member
 from support.nodes import run_world
 
-from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.state import (
+from ssgovern.core.controller.codec import encode_entry
+from ssgovern.core.controller.state import (
     Change,
     ClusterSettings,
     Founded,

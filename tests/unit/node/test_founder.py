@@ -6,10 +6,10 @@ import pytest
 from support.nodes import run_world
 
 from ssgovern import limits
-from ssgovern.controller.access import TOKEN_HASH_BYTES, AccessState, Grant, Role, Token
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.standalone import decide_shard_map
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.access import TOKEN_HASH_BYTES, AccessState, Grant, Role, Token
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.standalone import decide_shard_map
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import SHARDS, LogPosition, NodeId
 from ssgovern.node.candidate.candidate import settings_at_founding

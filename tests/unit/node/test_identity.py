@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from support.nodes import run_world
 
-from ssgovern.controller.state import NodeRow
+from ssgovern.core.controller.state import NodeRow
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import NodeId
 from ssgovern.node.membership.identity import (

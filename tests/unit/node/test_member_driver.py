@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.nodes import NodeRegistration
+from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.errors import (
     DeadlineExceededError,
     FencedError,

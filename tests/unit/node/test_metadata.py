@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.controller import decide_founding
-from ssgovern.controller.log import MetadataEntry
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.codec import encode_entry
+from ssgovern.core.controller.controller import decide_founding
+from ssgovern.core.controller.log import MetadataEntry
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
     Change,
     ClusterSettings,
     ClusterState,

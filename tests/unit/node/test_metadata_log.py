@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.controller.log import MetadataEntry
 from ssgovern.core.raft import Message, Raft, RaftConfig, RaftEntry, SafetyViolationError, Snapshot
 from ssgovern.core.raft.messages import (
     Append,

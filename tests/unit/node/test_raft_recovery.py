@@ -6,12 +6,12 @@ import pytest
 from stopped import DATA, SHARD, StoppedMachine, crash_everywhere, make_node, run, start_of
 
 from ssgovern import limits
-from ssgovern.controller.access import AccessChange, AccessState, User
-from ssgovern.controller.codec import decode_snapshot, encode_entry
-from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.access import AccessChange, AccessState, User
+from ssgovern.core.controller.codec import decode_snapshot, encode_entry
+from ssgovern.core.controller.controller import Controller
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.state import (
     AccessChanged,
     ClusterSettings,
     Founded,

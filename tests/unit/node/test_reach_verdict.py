@@ -6,7 +6,7 @@ from itertools import combinations
 
 import pytest
 
-from ssgovern.controller.state import ClusterState, NodeRow
+from ssgovern.core.controller.state import ClusterState, NodeRow
 from ssgovern.model import NodeId
 from ssgovern.node.membership.reach import ReachDetector, is_at_fault, witnesses_of
 

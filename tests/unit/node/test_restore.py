@@ -23,8 +23,8 @@ from stopped import (
 )
 
 from ssgovern import limits
-from ssgovern.controller.access import AccessChange, AccessState, Grant, Role, Token, User
-from ssgovern.controller.standalone import decide_shard_map
+from ssgovern.core.controller.access import AccessChange, AccessState, Grant, Role, Token, User
+from ssgovern.core.controller.standalone import decide_shard_map
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.access import store as access_store

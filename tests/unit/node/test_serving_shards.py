@@ -24,7 +24,12 @@ from hosting import (
 )
 
 from ssgovern import limits
-from ssgovern.controller.state import ClusterSettings, NodeRegistered, NodesFenced, SettingsChanged
+from ssgovern.core.controller.state import (
+    ClusterSettings,
+    NodeRegistered,
+    NodesFenced,
+    SettingsChanged,
+)
 from ssgovern.core.replication.messages import Appended, ShardEntry
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import ShardMovedError, ShardUnavailableError

@@ -21,7 +21,7 @@ from hosting import (
 )
 
 from ssgovern import limits
-from ssgovern.controller.state import NodeRegistered
+from ssgovern.core.controller.state import NodeRegistered
 from ssgovern.core.replication.messages import Appended, AppendEntries, Fenced, ShardEntry
 from ssgovern.errors import DiskFullError, OutcomeUnknownError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition

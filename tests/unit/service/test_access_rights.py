@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, Token, User
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, Token, User
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.service import access as module

@@ -4,9 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.controller.access import AccessChange, User
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import AccessChanged, NodeMarked, NodesFenced, Record, RowsChanged
+from ssgovern.core.controller.access import AccessChange, User
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
+    AccessChanged,
+    NodeMarked,
+    NodesFenced,
+    Record,
+    RowsChanged,
+)
 from ssgovern.model import NodeId, ShardId
 from ssgovern.service.cluster_events import ClusterEvents, fact_of
 from ssgovern.wire.pb import native_pb2

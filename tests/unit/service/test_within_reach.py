@@ -15,7 +15,7 @@ from support.node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.api.native.services import changes_of, page_of_namespaces
-from ssgovern.controller.state import Record, RowsChanged
+from ssgovern.core.controller.state import Record, RowsChanged
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import NodeId, Pattern, Reach, ServiceKey, shard_of
 from ssgovern.registry.sessions import ServerSession

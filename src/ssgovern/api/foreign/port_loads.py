@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from ssgovern import limits
 from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.controller.state import NodeRow
+from ssgovern.core.controller.state import NodeRow
 from ssgovern.model import NodeId
 from ssgovern.registry.expiry_hold import ExpiryHold
 from ssgovern.transport.links import PeerLinks

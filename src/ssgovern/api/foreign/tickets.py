@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 
 from ssgovern import limits
-from ssgovern.controller.access import SIGNED_ON
+from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.service.access import Access
 

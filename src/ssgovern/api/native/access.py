@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import Handler, NativeConnection
-from ssgovern.controller.access_codec import change_to_wire, state_to_show
+from ssgovern.core.controller.access_codec import change_to_wire, state_to_show
 from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,

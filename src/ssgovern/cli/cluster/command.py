@@ -38,7 +38,7 @@ from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, print_facts, print_json, print_table, visible
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
-from ssgovern.controller.settings import COPIES_MAX, FENCE_AFTER_MS_MIN
+from ssgovern.core.controller.settings import COPIES_MAX, FENCE_AFTER_MS_MIN
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

@@ -20,8 +20,8 @@ from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
-from ssgovern.controller.access import EMPTY_ACCESS
-from ssgovern.controller.access_codec import change_from_wire
+from ssgovern.core.controller.access import EMPTY_ACCESS
+from ssgovern.core.controller.access_codec import change_from_wire
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,

@@ -11,7 +11,7 @@ import asyncio
 
 from google.protobuf.message import Message
 
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.node.access.setup import check_set_up, warn_if_open
 from ssgovern.node.access.store import load

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from base64 import b64encode, urlsafe_b64encode
 
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     ADMIN,
     AccessChange,
     AccessCommand,

@@ -10,7 +10,7 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
 from ssgovern import limits
-from ssgovern.controller.access import SIGNED_ON
+from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import OverloadedError
 from ssgovern.service.access import check_password
 

@@ -8,7 +8,7 @@ from ssgovern.api.http.port.auth import SIGN_ON_PATH, Gate
 from ssgovern.api.http.sign_on.flow import CALLBACK_PATH, SignOn
 from ssgovern.api.http.sign_on.people import open_to_everyone
 from ssgovern.api.http.sign_on.provider import Provider
-from ssgovern.controller.access import User
+from ssgovern.core.controller.access import User
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.node.access.commands import AccessCommands
 from ssgovern.node.config.keys import ServerConfig

@@ -11,10 +11,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 
 from ssgovern.capability import with_entries
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import FORMAT_VERSION_MAX, ClusterSettings
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import FORMAT_VERSION_MAX, ClusterSettings
 from ssgovern.core.raft import Raft, RaftConfig, Snapshot
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import NodeId, ShardMap

@@ -27,21 +27,21 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from ssgovern import limits
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.access_codec import command_from_wire
-from ssgovern.controller.codec import (
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.access_codec import command_from_wire
+from ssgovern.core.controller.codec import (
     encode_entry,
     in_sync_from_wire,
     registration_from_wire,
     resigned_from_wire,
 )
-from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import NodeRegistration, NodeStopping
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.requests import Candidates, Request, sentences
-from ssgovern.controller.rows import NOBODY, first_epoch
-from ssgovern.controller.safety import Decision
-from ssgovern.controller.state import ClusterSettings, NodesFenced, Record
+from ssgovern.core.controller.controller import Controller
+from ssgovern.core.controller.nodes import NodeRegistration, NodeStopping
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.requests import Candidates, Request, sentences
+from ssgovern.core.controller.rows import NOBODY, first_epoch
+from ssgovern.core.controller.safety import Decision
+from ssgovern.core.controller.state import ClusterSettings, NodesFenced, Record
 from ssgovern.errors import (
     ConfigError,
     FencedError,

@@ -6,12 +6,12 @@ import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.controller import decide_founding
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.settings import check_settings
-from ssgovern.controller.state import AccessChanged, ClusterSettings
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.codec import encode_entry
+from ssgovern.core.controller.controller import decide_founding
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.settings import check_settings
+from ssgovern.core.controller.state import AccessChanged, ClusterSettings
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.model import NodeId, ShardMap
 from ssgovern.node.candidate.founding import (

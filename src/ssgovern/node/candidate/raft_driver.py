@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.controller.log import MetadataEntry
 from ssgovern.core.raft import (
     Accepted,
     Message,

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol
 
 from ssgovern import limits
-from ssgovern.controller.state import ClusterState, NodeRow
+from ssgovern.core.controller.state import ClusterState, NodeRow
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.commands import AddCandidate, RemoveCandidate

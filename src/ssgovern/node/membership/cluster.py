@@ -17,8 +17,8 @@ from ssgovern import limits
 from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_entries
-from ssgovern.controller.access import AccessState
-from ssgovern.controller.nodes import NodeRegistration
+from ssgovern.core.controller.access import AccessState
+from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.errors import (
     InvalidArgumentError,
     NotControllerError,

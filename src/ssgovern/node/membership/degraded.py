@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 from ssgovern import limits
-from ssgovern.controller.safety import can_spare, misses
+from ssgovern.core.controller.safety import can_spare, misses
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.candidate import Candidate

@@ -11,8 +11,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller.rows import first_epoch
-from ssgovern.controller.state import NodeRow
+from ssgovern.core.controller.rows import first_epoch
+from ssgovern.core.controller.state import NodeRow
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import NodeId
 from ssgovern.node.offline.markers import check_finished

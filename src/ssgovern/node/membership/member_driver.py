@@ -21,10 +21,10 @@ from typing import NamedTuple, Protocol
 
 from ssgovern import limits
 from ssgovern.capability import with_entries
-from ssgovern.controller.codec import registration_to_wire
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import FORMAT_VERSION_MAX
+from ssgovern.core.controller.codec import registration_to_wire
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import FORMAT_VERSION_MAX
 from ssgovern.errors import (
     Cause,
     DeadlineExceededError,

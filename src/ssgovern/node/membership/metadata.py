@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller.codec import decode_snapshot, decode_timed_entry, encode_snapshot
-from ssgovern.controller.log import MetadataEntry
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.safety import unavailable
-from ssgovern.controller.state import ClusterState, NodeRow, Record
+from ssgovern.core.controller.codec import decode_snapshot, decode_timed_entry, encode_snapshot
+from ssgovern.core.controller.log import MetadataEntry
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.safety import unavailable
+from ssgovern.core.controller.state import ClusterState, NodeRow, Record
 from ssgovern.errors import Cause, PeerRefusedError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.transport.handshake import PeerHello

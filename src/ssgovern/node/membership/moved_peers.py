@@ -15,7 +15,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 
 from ssgovern import limits
-from ssgovern.controller.rows import NOBODY
+from ssgovern.core.controller.rows import NOBODY
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.transport.handshake import PeerIdentity

@@ -10,7 +10,7 @@ import math
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.model import NodeId
 
 _STRIKES: Final = 3

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.controller.safety import named
+from ssgovern.core.controller.safety import named
 from ssgovern.model import NodeId
 from ssgovern.node.candidate.candidate import Candidate
 from ssgovern.node.membership.hand_over import hand_over_controller

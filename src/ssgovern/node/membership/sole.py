@@ -13,10 +13,15 @@ from dataclasses import replace
 
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_entries
-from ssgovern.controller.access import AccessState, decide_access
-from ssgovern.controller.access_codec import command_from_wire
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import FORMAT_VERSION_MAX, ClusterSettings, ClusterState, NodeRow
+from ssgovern.core.controller.access import AccessState, decide_access
+from ssgovern.core.controller.access_codec import command_from_wire
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
+    FORMAT_VERSION_MAX,
+    ClusterSettings,
+    ClusterState,
+    NodeRow,
+)
 from ssgovern.model import (
     NodeId,
 )

@@ -16,7 +16,7 @@ from typing import Final
 
 from ssgovern import limits
 from ssgovern.client.operating.all_nodes import ask_nodes
-from ssgovern.controller.safety import has_only_copy
+from ssgovern.core.controller.safety import has_only_copy
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.node.membership.metadata import Metadata

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.controller.safety import refusing_writes, unavailable
+from ssgovern.core.controller.safety import refusing_writes, unavailable
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.metrics.node import Families, counter, gauge, labelled
 from ssgovern.node.metrics.recent import replica_lags

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.access_codec import change_from_wire, change_to_wire
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.access_codec import change_from_wire, change_to_wire
 from ssgovern.errors import (
     ConfigError,
     CorruptionError,

@@ -22,9 +22,9 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller.codec import encode_snapshot
-from ssgovern.controller.rows import with_in_sync
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.codec import encode_snapshot
+from ssgovern.core.controller.rows import with_in_sync
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.core.raft import HardState, RaftConfig, Ready, Snapshot
 from ssgovern.errors import ConfigError
 from ssgovern.model import NodeId, ShardId

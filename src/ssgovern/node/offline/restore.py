@@ -25,8 +25,8 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capability import make_part
-from ssgovern.controller.access import AccessChange, AccessState, Role
-from ssgovern.controller.rows import first_epoch
+from ssgovern.core.controller.access import AccessChange, AccessState, Role
+from ssgovern.core.controller.rows import first_epoch
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.health.restores import RESTORE_MARK
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId

@@ -23,9 +23,9 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 
 from ssgovern import limits
-from ssgovern.controller.codec import in_sync_to_wire, resigned_to_wire
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.codec import in_sync_to_wire, resigned_to_wire
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
 from ssgovern.core.replication.codec import decode_batch
 from ssgovern.core.replication.messages import (
     ACKS_ALL,

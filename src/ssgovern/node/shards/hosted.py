@@ -14,8 +14,8 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from ssgovern import limits
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.standalone import decide_shard_map
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.standalone import decide_shard_map
 from ssgovern.core.replication.messages import Assigned, Effect, Member, Message
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from ssgovern.controller.rows import NOBODY
+from ssgovern.core.controller.rows import NOBODY
 from ssgovern.errors import ShardMovedError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ShardId
 from ssgovern.node.shards.hosted import HostedShards

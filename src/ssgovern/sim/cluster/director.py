@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ssgovern.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SessionId, ShardId, shard_of
 from ssgovern.node.offline.repair import METADATA

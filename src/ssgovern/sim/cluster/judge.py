@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.model import LogPosition
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.world.process import Process

@@ -33,9 +33,9 @@ from ssgovern.client.connecting.nodes import Nodes
 from ssgovern.client.connecting.shard_map import NOTHING, ClientMap, MapChange
 from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.registering.claims import ShardClaims
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.safety import SafetyRules
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.safety import SafetyRules
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.core.replication.messages import AppendEntries, Effect, Send
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary

@@ -18,8 +18,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.model import ORIGIN, NodeId
 from ssgovern.sim.cluster.checkers import NodeWatch
 from ssgovern.sim.cluster.judge import ClusterJudge

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.controller.log import MetadataEntry
 from ssgovern.errors import (
     FencedError,
     InvalidArgumentError,

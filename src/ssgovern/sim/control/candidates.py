@@ -17,7 +17,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import closing
 from typing import Final
 
-from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.controller.log import MetadataEntry
 from ssgovern.core.raft import RaftConfig, RaftSettings, Snapshot
 from ssgovern.errors import (
     DiskFullError,

@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Sequence
 from typing import Final
 
-from ssgovern.controller.log import MetadataEntry
+from ssgovern.core.controller.log import MetadataEntry
 from ssgovern.core.raft import HardState, Message
 from ssgovern.core.raft.messages import AppendAnswer, Vote, VoteAnswer
 from ssgovern.model import NodeId

@@ -11,11 +11,11 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from ssgovern.capability import with_entries
-from ssgovern.controller.codec import in_sync_to_wire, resigned_to_wire
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.codec import in_sync_to_wire, resigned_to_wire
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import (
     DeadlineExceededError,
     SsGovernError,

@@ -19,7 +19,7 @@ import random
 from collections import Counter
 from typing import Final, Self
 
-from ssgovern.controller.state import ClusterSettings, NodeRow, NodesFenced, Record
+from ssgovern.core.controller.state import ClusterSettings, NodeRow, NodesFenced, Record
 from ssgovern.model import NodeId
 from ssgovern.sim.control.agreement import Agreement
 from ssgovern.sim.control.mutants import MUTANTS

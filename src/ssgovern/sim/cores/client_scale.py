@@ -21,8 +21,8 @@ from typing import NamedTuple
 from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.client.connecting.spread import Spread
-from ssgovern.controller.codec import encode_snapshot
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.codec import encode_snapshot
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.model import NodeId, ShardId, shard_of
 from ssgovern.node.config.keys import SessionConfig
 from ssgovern.node.membership.metadata import Metadata

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.state import ClusterState, NodeMarked, NodeRow, NodesFenced, Record
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.state import ClusterState, NodeMarked, NodeRow, NodesFenced, Record
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.walks import ViolationError
 

@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from ssgovern.controller import rows
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.safety import SafetyRules
-from ssgovern.controller.state import ClusterSettings, ClusterState, NodeRow
+from ssgovern.core.controller import rows
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.safety import SafetyRules
+from ssgovern.core.controller.state import ClusterSettings, ClusterState, NodeRow
 from ssgovern.model import NodeId
 
 

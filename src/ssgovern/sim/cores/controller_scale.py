@@ -13,14 +13,14 @@ import time
 from collections import Counter
 from collections.abc import Iterable
 
-from ssgovern.controller.codec import decode_snapshot, encode_record, encode_snapshot
-from ssgovern.controller.controller import Controller, decide_founding
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.requests import Request
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.safety import Decision
-from ssgovern.controller.state import ClusterSettings, ClusterState
+from ssgovern.core.controller.codec import decode_snapshot, encode_record, encode_snapshot
+from ssgovern.core.controller.controller import Controller, decide_founding
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.requests import Request
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.safety import Decision
+from ssgovern.core.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, ShardId
 

@@ -29,20 +29,20 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ssgovern import limits
-from ssgovern.controller.attempts import HANDOVER_PAUSE_MS
-from ssgovern.controller.codec import (
+from ssgovern.core.controller.attempts import HANDOVER_PAUSE_MS
+from ssgovern.core.controller.codec import (
     decode_record,
     decode_snapshot,
     encode_record,
     encode_snapshot,
 )
-from ssgovern.controller.controller import Controller, decide_founding
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.requests import ChangeSettings, Leave, Request, Stay, Transfer
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.safety import Decision, SafetyRules
-from ssgovern.controller.state import (
+from ssgovern.core.controller.controller import Controller, decide_founding
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.requests import ChangeSettings, Leave, Request, Stay, Transfer
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.safety import Decision, SafetyRules
+from ssgovern.core.controller.state import (
     ClusterSettings,
     ClusterState,
     NodesFenced,

@@ -15,7 +15,7 @@ from support.nacos_clients import nacos_port
 
 from ssgovern.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.controller.access import SIGNED_ON
+from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import ConfigError, UnauthenticatedError
 from ssgovern.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.runtime.real import RealRuntime

@@ -16,7 +16,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.presets import PRESETS, role_of
 from ssgovern.api.http.console.rendering import Renderer, clock
 from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
+from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.service.access import check_password, role_names
 from ssgovern.service.access_audit import NEW_PASSWORD, grants_text

@@ -68,7 +68,7 @@ from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.capability import as_component
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registering.registrar import InstanceRef
-from ssgovern.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
+from ssgovern.core.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,

@@ -9,7 +9,7 @@ import hashlib
 import re
 
 from ssgovern import limits
-from ssgovern.controller.access import ANY, Grant, Role
+from ssgovern.core.controller.access import ANY, Grant, Role
 from ssgovern.service.roles import ACTIONS
 
 _VIEWER = ("read", "config-read", "telemetry-read", "transactions-read")

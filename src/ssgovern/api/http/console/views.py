@@ -18,7 +18,7 @@ from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console.query_cache import Instances
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 from ssgovern.api.http.console.summary import ClusterSummary, ServiceCounts
-from ssgovern.controller.rows import NOBODY
+from ssgovern.core.controller.rows import NOBODY
 from ssgovern.errors import SsGovernError
 from ssgovern.health.findings import Health
 from ssgovern.model import NodeId, ServiceKey, shard_of, slot_of

@@ -21,7 +21,7 @@ from ssgovern.api.http.problems import STATUSES
 from ssgovern.api.http.request import cookie_in
 from ssgovern.api.http.sign_on import people
 from ssgovern.api.http.sign_on.provider import FlowSecrets, Provider
-from ssgovern.controller.access import User
+from ssgovern.core.controller.access import User
 from ssgovern.errors import (
     InvalidArgumentError,
     SsGovernError,

@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from ssgovern import limits
-from ssgovern.controller.access import ANY, SIGNED_ON, AccessState, User
+from ssgovern.core.controller.access import ANY, SIGNED_ON, AccessState, User
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.service.roles import role_named
 

@@ -22,7 +22,7 @@ from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.cli.doctor.visit import namespaces_of
-from ssgovern.controller.access_codec import state_to_show
+from ssgovern.core.controller.access_codec import state_to_show
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.health.causes import with_causes
 from ssgovern.health.checklist import DISK_FREE_BYTES_LOW

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from ssgovern.cli.cluster.join import toml_of
 from ssgovern.cli.new_secret import new_secret
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     ADMIN,
     EMPTY_ACCESS,
     AccessChange,

@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from fractions import Fraction
 from typing import NamedTuple
 
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterState, MachineId
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterState, MachineId
 from ssgovern.model import NodeId, ShardId
 
 

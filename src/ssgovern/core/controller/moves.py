@@ -11,13 +11,13 @@ without a primary. At most `moves_max` rows have a move or hand-over in progress
 
 from __future__ import annotations
 
-from ssgovern.controller import rows
-from ssgovern.controller.attempts import ALONE_MS, COPY_TIMEOUT_MS, MoveAttempts
-from ssgovern.controller.placement import CopyBalance, Move, PrimaryBalance
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.safety import Draft, SafetyRules, counted, named
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller import rows
+from ssgovern.core.controller.attempts import ALONE_MS, COPY_TIMEOUT_MS, MoveAttempts
+from ssgovern.core.controller.placement import CopyBalance, Move, PrimaryBalance
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.safety import Draft, SafetyRules, counted, named
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.model import NodeId, ShardId
 
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.requests import ChangeSettings, Leave, Stay
-from ssgovern.controller.state import (
+from ssgovern.core.controller.controller import Controller
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.requests import ChangeSettings, Leave, Stay
+from ssgovern.core.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
     ClusterSettings,

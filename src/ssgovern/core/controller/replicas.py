@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from ssgovern.controller import rows
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.safety import Decision, Draft, SafetyRules, named
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller import rows
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.safety import Decision, Draft, SafetyRules, named
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.errors import FencedError, InvalidArgumentError, OverloadedError
 from ssgovern.model import NodeId, ShardId
 

@@ -14,10 +14,10 @@ from dataclasses import fields, replace
 from typing import Final
 
 from ssgovern import limits
-from ssgovern.controller.rows import with_in_sync
-from ssgovern.controller.safety import Decision, Draft
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import (
+from ssgovern.core.controller.rows import with_in_sync
+from ssgovern.core.controller.safety import Decision, Draft
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
     ClusterSettings,

@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.requests import Leave
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.requests import Leave
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId
 from ssgovern.sim.cores.controller_scale import TameCluster

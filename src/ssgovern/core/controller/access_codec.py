@@ -6,7 +6,7 @@ Request sizes are checked here; `access` validates the content.
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     SIGNED_ON,
     AccessChange,
     AccessCommand,

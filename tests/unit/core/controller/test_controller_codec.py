@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.controller.access import AccessChange, Grant, Role, Token, User
-from ssgovern.controller.codec import (
+from ssgovern.core.controller.access import AccessChange, Grant, Role, Token, User
+from ssgovern.core.controller.codec import (
     decode_record,
     decode_snapshot,
     decode_timed_entry,
@@ -21,10 +21,10 @@ from ssgovern.controller.codec import (
     resigned_from_wire,
     resigned_to_wire,
 )
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
     AccessChanged,
     Change,
     ClusterSettings,

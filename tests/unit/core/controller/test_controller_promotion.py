@@ -5,15 +5,22 @@ from __future__ import annotations
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.attempts import ALONE_MS
-from ssgovern.controller.controller import Controller, decide_founding
-from ssgovern.controller.nodes import NodeRegistration, NodeStopping
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.requests import ChangeSettings, Transfer
-from ssgovern.controller.rows import NOBODY, PlacementRow, placed, promoted, row_fault, with_in_sync
-from ssgovern.controller.safety import Decision, misses
-from ssgovern.controller.settings import check_settings
-from ssgovern.controller.state import ClusterSettings, ClusterState
+from ssgovern.core.controller.attempts import ALONE_MS
+from ssgovern.core.controller.controller import Controller, decide_founding
+from ssgovern.core.controller.nodes import NodeRegistration, NodeStopping
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.requests import ChangeSettings, Transfer
+from ssgovern.core.controller.rows import (
+    NOBODY,
+    PlacementRow,
+    placed,
+    promoted,
+    row_fault,
+    with_in_sync,
+)
+from ssgovern.core.controller.safety import Decision, misses
+from ssgovern.core.controller.settings import check_settings
+from ssgovern.core.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import FencedError, InvalidArgumentError
 from ssgovern.model import LogPosition, NodeId, ShardAssignment, ShardId, ShardMap
 from ssgovern.sim.cores.controller_scale import TameCluster

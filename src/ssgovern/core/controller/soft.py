@@ -11,8 +11,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from ssgovern import limits
-from ssgovern.controller.attempts import MoveAttempts
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.attempts import MoveAttempts
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId
 
 DOUBTFUL_AFTER_MS: Final = 3 * limits.NODE_HEARTBEAT_MS

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, assert_never
 
-from ssgovern.controller.access import ChangeAccess, decide_access
-from ssgovern.controller.nodes import (
+from ssgovern.core.controller.access import ChangeAccess, decide_access
+from ssgovern.core.controller.nodes import (
     NodeRegistration,
     NodeStopping,
     decide_candidates,
@@ -16,7 +16,7 @@ from ssgovern.controller.nodes import (
     decide_stay,
     decide_stopping,
 )
-from ssgovern.controller.replicas import (
+from ssgovern.core.controller.replicas import (
     InSyncRequest,
     Resigned,
     decide_in_sync,
@@ -24,10 +24,10 @@ from ssgovern.controller.replicas import (
     decide_transfer,
     decide_unclean,
 )
-from ssgovern.controller.safety import Decision, SafetyRules, named
-from ssgovern.controller.settings import decide_settings
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import AccessChanged, ClusterSettings, ClusterState, Record
+from ssgovern.core.controller.safety import Decision, SafetyRules, named
+from ssgovern.core.controller.settings import decide_settings
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import AccessChanged, ClusterSettings, ClusterState, Record
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
 

@@ -10,10 +10,16 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller import rows
-from ssgovern.controller.rows import NOBODY, PlacementRow
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import ClusterSettings, ClusterState, NodeRow, Record, RowsChanged
+from ssgovern.core.controller import rows
+from ssgovern.core.controller.rows import NOBODY, PlacementRow
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import (
+    ClusterSettings,
+    ClusterState,
+    NodeRow,
+    Record,
+    RowsChanged,
+)
 from ssgovern.model import NodeId, ShardId
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.controller.rows import first_epoch
-from ssgovern.controller.standalone import decide_shard_map
+from ssgovern.core.controller.rows import first_epoch
+from ssgovern.core.controller.standalone import decide_shard_map
 from ssgovern.model import LogPosition, NodeId
 
 ME = NodeId(4)

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.attempts import COPY_PAUSE_MS, COPY_PAUSE_MS_MAX, MoveAttempts
-from ssgovern.controller.replicas import InSyncRequest
-from ssgovern.controller.requests import (
+from ssgovern.core.controller.attempts import COPY_PAUSE_MS, COPY_PAUSE_MS_MAX, MoveAttempts
+from ssgovern.core.controller.replicas import InSyncRequest
+from ssgovern.core.controller.requests import (
     BatchDecision,
     Candidates,
     ChangeSettings,
@@ -20,9 +20,9 @@ from ssgovern.controller.requests import (
     Unclean,
     sentences,
 )
-from ssgovern.controller.safety import Decision, named
-from ssgovern.controller.settings import FENCE_AFTER_MS_MIN
-from ssgovern.controller.state import ClusterSettings, NodeRegistered
+from ssgovern.core.controller.safety import Decision, named
+from ssgovern.core.controller.settings import FENCE_AFTER_MS_MIN
+from ssgovern.core.controller.state import ClusterSettings, NodeRegistered
 from ssgovern.errors import FencedError, InvalidArgumentError, NotFoundError
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.controller_scale import TameCluster

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ssgovern import limits
-from ssgovern.controller.access import EMPTY_ACCESS
-from ssgovern.controller.access_codec import change_from_wire, change_to_wire
-from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.state import (
+from ssgovern.core.controller.access import EMPTY_ACCESS
+from ssgovern.core.controller.access_codec import change_from_wire, change_to_wire
+from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.replicas import InSyncRequest, Resigned
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.state import (
     AccessChanged,
     Change,
     ClusterSettings,

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from ssgovern.controller import rows
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.safety import (
+from ssgovern.core.controller import rows
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.safety import (
     Decision,
     Draft,
     SafetyRules,
@@ -21,8 +21,8 @@ from ssgovern.controller.safety import (
     counted,
     named,
 )
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import (
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
     ClusterState,

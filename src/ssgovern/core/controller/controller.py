@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from ssgovern.controller.access import EMPTY_ACCESS, AccessState
-from ssgovern.controller.moves import add_first_placement, add_moves, add_progress
-from ssgovern.controller.nodes import (
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.moves import add_first_placement, add_moves, add_progress
+from ssgovern.core.controller.nodes import (
     NodeRegistration,
     fence_silent_nodes,
     mark_lost_nodes,
@@ -24,9 +24,9 @@ from ssgovern.controller.nodes import (
     remove_emptied_nodes,
     remove_exited_replicas,
 )
-from ssgovern.controller.requests import BatchDecision, Request, dispatch
-from ssgovern.controller.rows import PlacementRow
-from ssgovern.controller.safety import (
+from ssgovern.core.controller.requests import BatchDecision, Request, dispatch
+from ssgovern.core.controller.rows import PlacementRow
+from ssgovern.core.controller.safety import (
     Decision,
     Draft,
     SafetyRules,
@@ -34,9 +34,9 @@ from ssgovern.controller.safety import (
     describe_unavailable,
     unavailable,
 )
-from ssgovern.controller.settings import check_settings, enable_supported_features
-from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import (
+from ssgovern.core.controller.settings import check_settings, enable_supported_features
+from ssgovern.core.controller.soft import SoftState
+from ssgovern.core.controller.state import (
     FORMAT_VERSION_MAX,
     AccessChanged,
     ClusterSettings,

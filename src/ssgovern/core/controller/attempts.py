@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterState
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterState
 from ssgovern.model import NodeId, ShardId
 
 COPY_TIMEOUT_MS: Final = 60_000

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.sim.cores.controller_scale import TameCluster
 
 

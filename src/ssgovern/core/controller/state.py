@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from ssgovern.controller.access import EMPTY_ACCESS, AccessChange
-from ssgovern.controller.rows import PlacementRow, row_fault
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessChange
+from ssgovern.core.controller.rows import PlacementRow, row_fault
 from ssgovern.model import NodeId, ShardId
 
 FORMAT_VERSION = 1

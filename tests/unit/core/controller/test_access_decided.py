@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.access import (
+from ssgovern.core.controller.access import (
     EMPTY_ACCESS,
     AccessChange,
     AccessCommand,

@@ -7,18 +7,18 @@ from contextlib import suppress
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.attempts import (
+from ssgovern.core.controller.attempts import (
     COPY_PAUSE_MS,
     COPY_PAUSE_MS_MAX,
     COPY_TIMEOUT_MS,
     RESIGNED_PAUSE_MS,
 )
-from ssgovern.controller.controller import Controller
-from ssgovern.controller.placement import Share, shares
-from ssgovern.controller.replicas import Resigned
-from ssgovern.controller.requests import ChangeSettings, Leave
-from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterSettings
+from ssgovern.core.controller.controller import Controller
+from ssgovern.core.controller.placement import Share, shares
+from ssgovern.core.controller.replicas import Resigned
+from ssgovern.core.controller.requests import ChangeSettings, Leave
+from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import OverloadedError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.sim.cores.controller_scale import TameCluster
