@@ -18,6 +18,9 @@ from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import make_part
 from ssgovern.cli.bench.load import hello
 from ssgovern.core.controller.access import EMPTY_ACCESS
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import SessionTable, SessionTiming
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity
@@ -31,9 +34,6 @@ from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
 from ssgovern.node.shards.replica_driver import Snapshots
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import SessionTable, SessionTiming
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.push import PushService

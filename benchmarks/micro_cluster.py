@@ -25,6 +25,9 @@ from ssgovern.core.controller.state import (
     RowsChanged,
 )
 from ssgovern.core.controller.state import Record as Decision
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import SessionTable, SessionTiming
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
@@ -36,9 +39,6 @@ from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
 from ssgovern.node.shards.replica_driver import Snapshots
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import SessionTable, SessionTiming
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService

@@ -36,10 +36,10 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
     from ssgovern.cli.doctor.visit import DoctorCheck
+    from ssgovern.core.registry.parts import Part
     from ssgovern.model import Demand, ServiceKey
     from ssgovern.node.config.keys import Section
     from ssgovern.node.lifecycle import RunContext
-    from ssgovern.registry.parts import Part
     from ssgovern.service.registry import RegistryService
     from ssgovern.sim.judges.capability import Judged
     from ssgovern.wire.pb.health_pb2 import NodeFacts

@@ -16,6 +16,7 @@ MOVED = {
     "raft": "core.raft",
     "replication": "core.replication",
     "controller": "core.controller",
+    "registry": "core.registry",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -16,9 +16,9 @@ from support.builders import BILLING, ORDERS, instance
 from support.marks import sampled
 from support.node_cores import Answer, Follower, Rig, Wire
 
+from ssgovern.core.registry.sessions import ServerSession
+from ssgovern.core.registry.subscriptions import Target
 from ssgovern.model import Pattern, ServiceKey
-from ssgovern.registry.sessions import ServerSession
-from ssgovern.registry.subscriptions import Target
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 

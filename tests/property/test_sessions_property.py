@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.builders import session_of
 
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 
 TTL, GRACE, TICK, HOLD = 5000.0, 1000.0, 250.0, 7000.0
 

@@ -21,11 +21,11 @@ from support.builders import instance, session_of
 from support.node_cores import Follower, RetryEnds, Rig, Wire
 from support.scenes import Stage, check, play, scenarios
 
+from ssgovern.core.registry.sessions import ServerSession
+from ssgovern.core.registry.subscriptions import Target
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Pattern, ServiceKey, SessionId, shard_of
-from ssgovern.registry.sessions import ServerSession
-from ssgovern.registry.subscriptions import Target
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 

@@ -12,11 +12,11 @@ from ssgovern.capability import make_part
 from ssgovern.core.raft.core import Raft
 from ssgovern.core.raft.membership import RaftConfig
 from ssgovern.core.raft.messages import HardState, Snapshot
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
+from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.node import Node
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
-from ssgovern.registry.state import ShardState
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import draw_cluster
 from ssgovern.sim.cluster.taps import ClusterTaps

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from ssgovern.capability import make_part
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import Assigned, Member
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.shard_log import ShardLog
@@ -18,7 +19,6 @@ from ssgovern.model import (
     ShardId,
     session_id_of,
 )
-from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 

@@ -17,12 +17,12 @@ from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
 from ssgovern.capability import make_part, with_entries
 from ssgovern.client.registry import Registry, connect
+from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.node.push_driver import PushDriver
-from ssgovern.registry.snapshot import capture, encode_chunks, restore
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Runtime
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2

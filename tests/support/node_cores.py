@@ -8,6 +8,10 @@ from __future__ import annotations
 
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capability import make_part, with_entries
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.subscriptions import Target
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.errors import (
@@ -27,10 +31,6 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.subscriptions import Target
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.service.registry import RegistryService

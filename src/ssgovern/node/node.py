@@ -28,6 +28,9 @@ from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.client.registry import Registry, connect
 from ssgovern.compiled import HOT_PATH
 from ssgovern.core.controller.access import AccessState
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import SessionTable, SessionTiming
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,
@@ -68,9 +71,6 @@ from ssgovern.node.shards.placement import ShardPlacement
 from ssgovern.node.shards.recovery import RecoveredShards, StartProgress, recover
 from ssgovern.node.shards.replication_sender import ReplicationLinks
 from ssgovern.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import SessionTable, SessionTiming
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access_audit import AuditedChange

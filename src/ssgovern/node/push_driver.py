@@ -13,8 +13,8 @@ from itertools import islice
 
 from ssgovern import limits
 from ssgovern.api.native.server import NativeServer
+from ssgovern.core.registry.topics import TopicChange
 from ssgovern.node.metrics.histogram import Histogram
-from ssgovern.registry.topics import TopicChange
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.transport.signal import Signal

@@ -22,10 +22,10 @@ from itertools import islice
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
 from ssgovern.model.topics import UNVERSIONED, Usage, split_group
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.shares import Shares

@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.topics import Topic, Topics
 from ssgovern.model import ORIGIN, LogPosition, Pattern, Reach, ServiceKey, ShardId
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import Topic, Topics
 from ssgovern.service.registry import RegistryService
 
 

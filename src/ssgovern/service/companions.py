@@ -7,9 +7,9 @@ may come from different nodes. So each push lists the revisions of its topic's c
 
 from __future__ import annotations
 
+from ssgovern.core.registry.state import ShardState
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import is_service
-from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import native_pb2
 
 

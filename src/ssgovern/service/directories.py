@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from ssgovern.core.registry.directory import Directory
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.topics import TopicChange
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import split_group
-from ssgovern.registry.directory import Directory
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import TopicChange
 
 
 class Directories:

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from ssgovern import limits
+from ssgovern.core.registry.events import DEREGISTERED, REGISTERED, InstanceEvent, RecentEvents
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, Reach, ServiceKey, check_name, shard_of
 from ssgovern.model.hosts import Address
 from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
-from ssgovern.registry.events import DEREGISTERED, REGISTERED, InstanceEvent, RecentEvents
 from ssgovern.service.cluster_events import ClusterEvents, add_cluster
 from ssgovern.wire.codec import check_from_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2

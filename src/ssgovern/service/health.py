@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import Protocol
 
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import ShardId
 from ssgovern.model.health import (
@@ -23,7 +24,6 @@ from ssgovern.model.health import (
     why_checks_wait,
 )
 from ssgovern.model.hosts import Address, address_in, folded, network_in, without_brackets
-from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import check_from_wire
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import APPLY_VERSION_WITH_CHECKS

@@ -11,10 +11,10 @@ import logging
 from collections.abc import Iterable
 
 from ssgovern import limits
+from ssgovern.core.registry.entries import StoredInstance
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import why_uncallable, without_brackets
-from ssgovern.registry.entries import StoredInstance
-from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import InstanceToRegister
 

@@ -17,6 +17,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, shards_of
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -25,8 +27,6 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Outcome, Reach, SessionId, ShardId, shard_of
-from ssgovern.registry.sessions import ServerSession, SessionTable, shards_of
-from ssgovern.registry.state import ShardState
 from ssgovern.service import validation
 from ssgovern.service.placement import Placement
 from ssgovern.wire.codec import error_to_wire

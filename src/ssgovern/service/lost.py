@@ -17,11 +17,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.registry.entries import StoredInstance
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Reach
-from ssgovern.registry.entries import StoredInstance
-from ssgovern.registry.state import ShardState
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2

@@ -21,6 +21,9 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.compiled import twin
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.subscriptions import MaskedPattern, SubscriptionTable, Target
+from ssgovern.core.registry.topics import CatchUp, Topic, TopicChange
 from ssgovern.errors import LimitExceededError, OverloadedError
 from ssgovern.model import (
     ORIGIN,
@@ -31,9 +34,6 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.subscriptions import MaskedPattern, SubscriptionTable, Target
-from ssgovern.registry.topics import CatchUp, Topic, TopicChange
 from ssgovern.service.applied import AppliedPositions, position_at
 from ssgovern.service.companions import companions_of
 from ssgovern.service.placement import ALL_SHARDS, check_holds

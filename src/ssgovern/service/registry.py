@@ -17,6 +17,11 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.capability import make_part
+from ssgovern.core.registry.entries import NO_SESSION, Service
+from ssgovern.core.registry.events import RecentEvents
+from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, shards_of
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -34,11 +39,6 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
-from ssgovern.registry.entries import NO_SESSION, Service
-from ssgovern.registry.events import RecentEvents
-from ssgovern.registry.sessions import Connection, ServerSession, SessionTable, shards_of
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import TopicChange
 from ssgovern.service import sizes, validation
 from ssgovern.service.companions import companions_of
 from ssgovern.service.directories import Directories

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 from ssgovern import limits
+from ssgovern.core.registry.entries import Service
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Reach, ServiceKey, shard_of
 from ssgovern.model.hosts import folded
-from ssgovern.registry.entries import Service
 from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire

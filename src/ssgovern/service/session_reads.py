@@ -13,10 +13,10 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import Connection, ServerSession, shards_of
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, SessionId, check_text
 from ssgovern.model.session import SESSION_ID_BYTES
-from ssgovern.registry.sessions import Connection, ServerSession, shards_of
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
 

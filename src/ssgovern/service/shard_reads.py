@@ -13,10 +13,10 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from ssgovern import limits
+from ssgovern.core.registry.snapshot import capture, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import SHARDS, LogPosition, ShardId
-from ssgovern.registry.snapshot import capture, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
 

@@ -7,10 +7,10 @@ even in a service that is already over the limit.
 from __future__ import annotations
 
 from ssgovern import limits
+from ssgovern.core.registry.entries import own_document, owned_by
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
-from ssgovern.registry.entries import own_document, owned_by
-from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.records import InstanceToRegister
 

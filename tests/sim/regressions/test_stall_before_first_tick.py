@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.model import SessionId
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import SessionTable, SessionTiming
 
 
 def test_a_stall_before_the_first_tick_is_not_held_against_sessions() -> None:

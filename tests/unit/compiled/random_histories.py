@@ -19,6 +19,11 @@ from ssgovern.api.native.server import NativeServer
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capability import make_part
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
+from ssgovern.core.registry.events import RecentEvents
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import SessionTable, SessionTiming
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.core.replication.shard_log import ShardLog
@@ -33,11 +38,6 @@ from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
-from ssgovern.registry.events import RecentEvents
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import SessionTable, SessionTiming
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import TopicChange
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService

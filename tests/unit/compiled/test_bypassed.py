@@ -9,7 +9,7 @@ import pytest
 from random_histories import play
 
 from ssgovern import compiled
-from ssgovern.registry.state import ShardState
+from ssgovern.core.registry.state import ShardState
 from ssgovern.sim.bypassed import BYPASSED
 from ssgovern.sim.cluster.harness import simulate_cluster, simulate_node
 from ssgovern.sim.taps import Taps

@@ -10,8 +10,8 @@ from support.nodes import Stage, for_real
 
 import ssgovern
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.registry.state import ShardState
 from ssgovern.service.access import new_token
 from ssgovern.service.registry import RegistryService
 

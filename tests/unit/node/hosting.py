@@ -26,6 +26,8 @@ from ssgovern.core.controller.state import (
     Record,
     RowsChanged,
 )
+from ssgovern.core.registry.snapshot import capture, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.codec import (
     SnapshotAssembler,
     decode_batch,
@@ -49,8 +51,6 @@ from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShard, HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
-from ssgovern.registry.snapshot import capture, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.storage.format import COMMITTED, LogEntry
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.frames import MessageType

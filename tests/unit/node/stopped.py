@@ -9,12 +9,12 @@ from typing import Any, TypeVar
 
 from support.builders import epoch_started, registered
 
+from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.shards.recovery import RecoveredShards, recover
-from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
 from ssgovern.storage.format import LogEntry
 from ssgovern.storage.snapshot import write_snapshot

@@ -11,11 +11,11 @@ import pytest
 from support.builders import registered
 
 from ssgovern.capability import make_part
+from ssgovern.core.registry.snapshot import capture, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
 from ssgovern.node.shards.recovery import RecoveredShards, recover
-from ssgovern.registry.snapshot import capture, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage.format import LogEntry, committed_record, cut_record, epoch_promise
 from ssgovern.storage.snapshot import write_snapshot

@@ -20,6 +20,7 @@ from stopped import (
 from ssgovern import limits
 from ssgovern.capability import make_part
 from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.node.access import store as access_store
@@ -30,7 +31,6 @@ from ssgovern.node.offline.fsck import Report, check
 from ssgovern.node.offline.markers import Damaged, read_damaged
 from ssgovern.node.offline.repair import Repaired, finish_repair, forget_votes, repair
 from ssgovern.node.shards.recovery import RecoveredShards, recover
-from ssgovern.registry.state import ShardState
 from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, epoch_promise
 from ssgovern.storage.salvage import Salvage
 from ssgovern.storage.snapshot import LIST, list_shards

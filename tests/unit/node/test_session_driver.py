@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.model import SessionId
 from ssgovern.node.session_driver import SessionDriver
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 

@@ -13,13 +13,13 @@ from stopped import DATA, OTHER, SHARD, StoppedMachine, entries, run, start_of
 from support.builders import epoch_started, registered
 
 from ssgovern.capability import make_part
+from ssgovern.core.registry.snapshot import capture, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.recovery import recover
 from ssgovern.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.registry.snapshot import capture, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.sim.world.disk import UNLIMITED, DiskImage, SimDisk
 from ssgovern.storage.format import WalRecord
 from ssgovern.storage.replay import ShardReplay

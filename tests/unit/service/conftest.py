@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from support.node_cores import Rig, Wire
 
-from ssgovern.registry.sessions import ServerSession
+from ssgovern.core.registry.sessions import ServerSession
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from support.builders import BILLING, ORDERS, instance, session_of
 from support.node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.applied import AppliedPositions, Wait
 from ssgovern.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.wire.codec import key_to_wire

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from support.builders import ORDERS
 
+from ssgovern.core.registry.entries import NO_SESSION, StoredInstance
+from ssgovern.core.registry.events import DEREGISTERED, UPDATED, RecentEvents
 from ssgovern.model import LogPosition, NodeId
-from ssgovern.registry.entries import NO_SESSION, StoredInstance
-from ssgovern.registry.events import DEREGISTERED, UPDATED, RecentEvents
 from ssgovern.service.events import EventReads, changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
 

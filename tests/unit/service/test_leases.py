@@ -7,6 +7,7 @@ from support.builders import BILLING, ORDERS, instance, secret_of, session_of
 from support.node_cores import Answer, RetryEnds, Rig, Wire
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import (
     DiskFullError,
     ErrorCode,
@@ -20,7 +21,6 @@ from ssgovern.errors import (
     ShardUnavailableError,
 )
 from ssgovern.model import Outcome, ServiceKey, shard_of
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 

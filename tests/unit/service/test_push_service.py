@@ -9,10 +9,10 @@ from support.builders import BILLING, ORDERS, instance
 from support.node_cores import Answer, Follower, Rig
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
+from ssgovern.core.registry.topics import Topic
 from ssgovern.errors import LimitExceededError, OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
-from ssgovern.registry.sessions import ServerSession
-from ssgovern.registry.topics import Topic
 from ssgovern.service.push import SnapshotCache
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2

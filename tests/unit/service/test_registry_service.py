@@ -9,6 +9,7 @@ from support.builders import BILLING, ORDERS, instance, session_of
 from support.node_cores import Answer, Rig, Wire
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -16,7 +17,6 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import validation
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import FrameReader, Kind, MessageType

@@ -7,8 +7,8 @@ from support.builders import instance
 from support.node_cores import Answer, Rig
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.model import Reach, ServiceKey
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.search import SearchText, find
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2

@@ -7,9 +7,9 @@ from support.builders import BILLING, ORDERS, instance, session_of
 from support.node_cores import Answer, RetryEnds, Rig, Wire
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import LimitExceededError, ShardMovedError, ShardUnavailableError
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 

@@ -8,10 +8,10 @@ from support.node_cores import Places
 
 from ssgovern import limits
 from ssgovern.capability import make_part
+from ssgovern.core.registry.snapshot import restore
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import LogPosition, ShardId
-from ssgovern.registry.snapshot import restore
-from ssgovern.registry.state import ShardState
 from ssgovern.service.shard_reads import ShardReads
 from ssgovern.wire.pb import native_pb2
 

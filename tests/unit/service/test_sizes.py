@@ -7,9 +7,9 @@ from support.builders import BILLING, ORDERS, instance
 from support.node_cores import Answer, Rig, Wire
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 

@@ -8,9 +8,9 @@ import pytest
 from support.builders import ORDERS, instance
 from support.node_cores import Answer, Rig, Wire
 
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import shard_of
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.hosts import Hosts
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2

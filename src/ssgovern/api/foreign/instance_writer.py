@@ -18,11 +18,11 @@ from ssgovern import limits
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.topic_cache import ServiceCache
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.core.registry.entries import undecided
+from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.registry.entries import undecided
-from ssgovern.registry.expiry_hold import ExpiryHold
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit, Changed
 from ssgovern.service.events import changes_between

@@ -13,6 +13,8 @@ from contextlib import suppress
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.core.controller.access_codec import change_to_wire, state_to_show
+from ssgovern.core.registry.sessions import ServerSession, SessionTable
+from ssgovern.core.registry.subscriptions import MaskedPattern, Target
 from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,
@@ -20,8 +22,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.model.topics import is_service
-from ssgovern.registry.sessions import ServerSession, SessionTable
-from ssgovern.registry.subscriptions import MaskedPattern, Target
 from ssgovern.service.access import TO_READ, TOKEN, Access, Principal
 from ssgovern.wire.codec import decode, key_from_wire
 from ssgovern.wire.frames import MessageType

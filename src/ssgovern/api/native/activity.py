@@ -12,9 +12,9 @@ from collections import deque
 
 from ssgovern import limits
 from ssgovern.api.native.connection import Handler, NativeConnection
+from ssgovern.core.registry.sessions import Connection, ServerSession
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import NodeId
-from ssgovern.registry.sessions import Connection, ServerSession
 from ssgovern.service.events import EventReads
 from ssgovern.service.registry import RegistryService
 from ssgovern.service.session_reads import ConnectionSummary, SessionReads

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from ssgovern import limits
 from ssgovern.api.native.connection import Handler, NativeConnection
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import LogPosition
 from ssgovern.model.topics import is_service
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import validation
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType

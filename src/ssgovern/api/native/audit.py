@@ -16,10 +16,10 @@ from collections.abc import Callable, Sequence
 
 from ssgovern.api.native import replies
 from ssgovern.api.native.connection import Handler, NativeConnection
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.audit import Changed
 from ssgovern.service.events import changes_between
 from ssgovern.wire.codec import decode, key_from_wire

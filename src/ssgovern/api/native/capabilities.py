@@ -22,6 +22,8 @@ from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.capability import with_component
+from ssgovern.core.registry.sessions import ServerSession
+from ssgovern.core.registry.subscriptions import SubscriptionTable
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import (
     OverloadedError,
@@ -31,8 +33,6 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Outcome, Reach, ServiceKey
-from ssgovern.registry.sessions import ServerSession
-from ssgovern.registry.subscriptions import SubscriptionTable
 from ssgovern.service.access import Access, Principal
 from ssgovern.service.audit import Changed
 from ssgovern.service.receiver import PushReceiver

@@ -8,7 +8,7 @@ server.
 from __future__ import annotations
 
 from ssgovern.api.native.connection import Handler, NativeConnection
-from ssgovern.registry.sessions import ServerSession
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

@@ -19,6 +19,10 @@ from ssgovern.api.native.pacer import RequestPacer
 from ssgovern.api.native.parking import is_idle_read
 from ssgovern.api.read_queue import ReadQueue
 from ssgovern.compiled import twin
+from ssgovern.core.registry.entries import Service
+from ssgovern.core.registry.sessions import ServerSession
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.subscriptions import Target
 from ssgovern.errors import (
     HelloRequiredError,
     InvalidArgumentError,
@@ -45,10 +49,6 @@ from ssgovern.model import (
 )
 from ssgovern.model.hosts import counted_as
 from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
-from ssgovern.registry.entries import Service
-from ssgovern.registry.sessions import ServerSession
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.subscriptions import Target
 from ssgovern.service import validation
 from ssgovern.service.access import INTERNAL, Access, Principal
 from ssgovern.service.audit import Audit

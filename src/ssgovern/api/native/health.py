@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from google.protobuf.message import Message
 
 from ssgovern.api.native.connection import Handler, NativeConnection
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import SsGovernError
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import health_pb2

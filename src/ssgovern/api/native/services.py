@@ -11,10 +11,10 @@ from itertools import islice
 from ssgovern import limits
 from ssgovern.api.native import audit
 from ssgovern.api.native.connection import Handler, NativeConnection
+from ssgovern.core.registry.directory import Directory
+from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import ErrorCode, InvalidArgumentError
 from ssgovern.model import SHARDS, LogPosition, Reach, ShardId, check_prefix
-from ssgovern.registry.directory import Directory
-from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import validation
 from ssgovern.service.changes import read_changes
 from ssgovern.service.registry import RegistryService

@@ -17,8 +17,8 @@ from itertools import count
 from typing import NamedTuple
 
 from ssgovern.capabilities.checks import limits
+from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.model import ServiceKey, ShardId, shard_of
-from ssgovern.registry.expiry_hold import ExpiryHold
 from ssgovern.wire.pb import model_pb2
 
 _CRITICAL = model_pb2.CHECK_STATE_CRITICAL

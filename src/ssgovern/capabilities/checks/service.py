@@ -31,14 +31,14 @@ from ssgovern.capabilities.checks.scheduler import (
     TimedCheck,
 )
 from ssgovern.capabilities.checks.settings import ChecksSettings
+from ssgovern.core.registry.health import full_checks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shard_of
 from ssgovern.model.health import bounded_output, parse_target
 from ssgovern.model.hosts import is_loopback
 from ssgovern.node.lifecycle import RunContext
-from ssgovern.registry.health import full_checks
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.health import TargetPolicy, admit_checks, check_state, literal_addresses

@@ -21,9 +21,9 @@ from ssgovern.capabilities.configuration.packing import (
     unpack,
     unpack_all,
 )
+from ssgovern.core.registry.topics import Topic
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA, topic_of
-from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 

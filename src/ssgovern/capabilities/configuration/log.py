@@ -39,6 +39,7 @@ from ssgovern.capabilities.configuration.releasing.preparing import (
     describe_release,
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
+from ssgovern.core.registry.parts import Described, Part
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -49,7 +50,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import home_of, split_group, topic_of
-from ssgovern.registry.parts import Described, Part
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2

@@ -35,13 +35,13 @@ from ssgovern.capabilities.consul.entries import (
     node_maintenance,
 )
 from ssgovern.capabilities.consul.reads import ServiceReads
+from ssgovern.core.registry.entries import undecided
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     OverloadedError,
     RevisionConflictError,
 )
-from ssgovern.registry.entries import undecided
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2, native_pb2
 

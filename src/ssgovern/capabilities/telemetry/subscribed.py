@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.core.registry.subscriptions import SubscriptionTable
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.model.topics import split_group
-from ssgovern.registry.subscriptions import SubscriptionTable
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.capability import request_to

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.transactions import limits, progress
 from ssgovern.capabilities.transactions.ids import NUMBER_STEP, checksum_of, is_xid, key_of
 from ssgovern.capabilities.transactions.outcomes import KeptOutcome, KeptResults, Outcomes
+from ssgovern.core.registry.parts import Described, Part
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -23,7 +24,6 @@ from ssgovern.errors import (
 )
 from ssgovern.limits import SNAPSHOT_CHUNK_BYTES
 from ssgovern.model import DEFAULT_GROUP, DONE, LogPosition, Outcome, ServiceKey
-from ssgovern.registry.parts import Described, Part
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import transactions_pb2 as pb
 

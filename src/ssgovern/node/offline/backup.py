@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from ssgovern.core.registry.snapshot import capture, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import ConfigError
 from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership import identity as identities
@@ -19,8 +21,6 @@ from ssgovern.node.membership.identity import Identity
 from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup_access import AccessFound, write_access
 from ssgovern.node.shards.recovery import OnRecovered, recover
-from ssgovern.registry.snapshot import capture, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk
 from ssgovern.storage.backup import BackupWriter, Manifest
 from ssgovern.storage.overlay import OverlayDisk

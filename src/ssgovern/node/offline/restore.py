@@ -27,6 +27,8 @@ from ssgovern import limits
 from ssgovern.capability import make_part
 from ssgovern.core.controller.access import AccessChange, AccessState, Role
 from ssgovern.core.controller.rows import first_epoch
+from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
+from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.health.restores import RESTORE_MARK
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
@@ -36,8 +38,6 @@ from ssgovern.node.membership.identity import Identity
 from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup import OnShard
 from ssgovern.node.offline.backup_access import access_in
-from ssgovern.registry.snapshot import capture, encode_chunks, restore
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.storage.backup import Backup, ShardSaved
 from ssgovern.storage.files import TEMPORARY_SUFFIX, pin_names, remove_if_there, storage_failed

@@ -16,12 +16,12 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.compiled import twin
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.messages import LogItem
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.model import ShardId
 from ssgovern.node.shards.hosted import HostedShard, HostedShards
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import TopicChange
 from ssgovern.storage.format import LogEntry
 from ssgovern.wire.records import decode_record
 

@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from ssgovern import limits
 from ssgovern.core.controller.rows import NOBODY, PlacementRow
 from ssgovern.core.controller.standalone import decide_shard_map
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import Assigned, Effect, Member, Message
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
@@ -24,7 +25,6 @@ from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.shards.replication_sender import size_of
-from ssgovern.registry.state import ShardState
 from ssgovern.storage.format import LogEntry
 
 

@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ssgovern import limits
 from ssgovern.compiled import twin
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.replication.shard_log import ShardLog
@@ -36,7 +37,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
 from ssgovern.node.metrics.histogram import Histogram
-from ssgovern.registry.state import ShardState
 from ssgovern.storage.format import ENTRY, LogEntry, committed_record
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.records import Record, encode_record

@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capability import make_part
+from ssgovern.core.registry.snapshot import restore
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import ShardEntry
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
-from ssgovern.registry.snapshot import restore
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk
 from ssgovern.storage.format import CUT, ENTRY, LogEntry, WalRecord
 from ssgovern.storage.reader import find_segments

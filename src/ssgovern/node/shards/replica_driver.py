@@ -21,6 +21,8 @@ from typing import NamedTuple, Protocol, assert_never
 
 from ssgovern import limits
 from ssgovern.capability import make_part
+from ssgovern.core.registry.snapshot import restore_chunk
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.codec import chunks_of
 from ssgovern.core.replication.messages import (
     Apply,
@@ -43,8 +45,6 @@ from ssgovern.node.shards.applier import Applier
 from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.log_driver import LogDriver, Write
 from ssgovern.node.shards.replication_sender import Outbox
-from ssgovern.registry.snapshot import restore_chunk
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.wire.pb import log_pb2

@@ -7,6 +7,8 @@ import logging
 from collections.abc import Iterator, Sequence
 
 from ssgovern import limits
+from ssgovern.core.registry.snapshot import Captured, capture, encode_chunks
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.codec import (
     SnapshotAssembler,
     encode_snapshot_end,
@@ -20,8 +22,6 @@ from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.replication_sender import ReplicationLinks
-from ssgovern.registry.snapshot import Captured, capture, encode_chunks
-from ssgovern.registry.state import ShardState
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 

@@ -18,9 +18,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession, shards_of
 from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.node.node import Node
-from ssgovern.registry.sessions import ServerSession, shards_of
 from ssgovern.sim.judges.claims import Claims, difference
 from ssgovern.sim.judges.ledger import LedgerEntry, ShardLedger
 from ssgovern.sim.judges.sessions import SessionsJudge
@@ -29,8 +29,8 @@ from ssgovern.wire.pb import log_pb2, model_pb2
 from ssgovern.wire.records import Record, encode_record
 
 if TYPE_CHECKING:
+    from ssgovern.core.registry.state import ShardState
     from ssgovern.node.membership.metadata import Metadata
-    from ssgovern.registry.state import ShardState
     from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan
     from ssgovern.sim.world.process import Process
     from ssgovern.sim.world.world import World

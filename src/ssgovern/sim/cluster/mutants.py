@@ -36,6 +36,7 @@ from ssgovern.client.registering.claims import ShardClaims
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.core.controller.safety import SafetyRules
 from ssgovern.core.controller.state import ClusterState
+from ssgovern.core.registry.sessions import ServerSession, SessionTable
 from ssgovern.core.replication.messages import AppendEntries, Effect, Send
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
@@ -44,7 +45,6 @@ from ssgovern.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.replica_driver import ReplicaDriver, _RunsWork
-from ssgovern.registry.sessions import ServerSession, SessionTable
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
 from ssgovern.storage.format import LogEntry

@@ -9,16 +9,16 @@ import asyncio
 from collections.abc import Sequence
 
 from ssgovern.client.registering.holdings import Holdings
+from ssgovern.core.registry.protection import Protection
+from ssgovern.core.registry.sessions import Connection, ServerSession, SessionCounts, SessionTable
+from ssgovern.core.registry.snapshot import Captured, capture
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.topics import CatchUp, TopicChange
 from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
 from ssgovern.node.node import Node
 from ssgovern.node.shards import snapshot_driver
-from ssgovern.registry.protection import Protection
-from ssgovern.registry.sessions import Connection, ServerSession, SessionCounts, SessionTable
-from ssgovern.registry.snapshot import Captured, capture
-from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import CatchUp, TopicChange
 from ssgovern.service import validation
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import PushReceiver

@@ -6,12 +6,12 @@ from collections.abc import Callable
 
 from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.core.raft.core import Raft, Ready
+from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable
+from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import SessionId
 from ssgovern.node.membership.metadata import Metadata
-from ssgovern.registry.sessions import Connection, ServerSession, SessionTable
-from ssgovern.registry.state import ShardState
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.taps import Taps

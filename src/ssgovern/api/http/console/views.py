@@ -19,10 +19,10 @@ from ssgovern.api.http.console.query_cache import Instances
 from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 from ssgovern.api.http.console.summary import ClusterSummary, ServiceCounts
 from ssgovern.core.controller.rows import NOBODY
+from ssgovern.core.registry.entries import is_available
 from ssgovern.errors import SsGovernError
 from ssgovern.health.findings import Health
 from ssgovern.model import NodeId, ServiceKey, shard_of, slot_of
-from ssgovern.registry.entries import is_available
 from ssgovern.service.search import SearchText
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2

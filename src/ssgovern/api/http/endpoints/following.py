@@ -37,6 +37,7 @@ from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.client.operating.all_nodes import ask_nodes
+from ssgovern.core.registry.subscriptions import within
 from ssgovern.errors import Retry, ShardUnavailableError, ShuttingDownError, SsGovernError
 from ssgovern.model import (
     LogPosition,
@@ -50,7 +51,6 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.topics import topic_of
-from ssgovern.registry.subscriptions import within
 from ssgovern.service.changes import ChangeBatch, TopicDelta, read_changes
 from ssgovern.service.placement import ALL_SHARDS
 from ssgovern.wire.codec import key_from_wire, pattern_to_wire, reach_to_wire

@@ -20,6 +20,7 @@ from ssgovern.api.http.endpoints.reads import is_here, key_of
 from ssgovern.api.http.problems import problem_of
 from ssgovern.api.http.request import WHO, ApiRequest
 from ssgovern.client.registering.registrar import LeaseGrant, Registrar
+from ssgovern.core.registry.health import has_lost_owner
 from ssgovern.errors import (
     InvalidArgumentError,
     SessionUnknownError,
@@ -28,7 +29,6 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, valid_key
-from ssgovern.registry.health import has_lost_owner
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 HEADER = "lease"

@@ -19,6 +19,7 @@ from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import ApiRequest
 from ssgovern.client.registering.registrar import Registrar
+from ssgovern.core.registry.entries import StoredInstance, is_available
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -27,7 +28,6 @@ from ssgovern.errors import (
     ShardUnavailableError,
 )
 from ssgovern.model import LogPosition, ServiceKey, check_instance_id, shard_of, valid_key
-from ssgovern.registry.entries import StoredInstance, is_available
 from ssgovern.wire.codec import check_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2

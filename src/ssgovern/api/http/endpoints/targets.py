@@ -18,9 +18,9 @@ from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints import listing, reads
 from ssgovern.api.http.request import ApiRequest
+from ssgovern.core.registry.entries import is_available
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey, instance_id
-from ssgovern.registry.entries import is_available
 from ssgovern.wire.pb import model_pb2
 
 _NOT_IN_LABEL = re.compile("[^a-zA-Z0-9_]")

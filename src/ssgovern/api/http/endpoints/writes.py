@@ -26,6 +26,7 @@ from ssgovern.api.http.endpoints.reads import (
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import ApiRequest, note_changed, wanted_revision, wants_absent
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.core.registry.entries import undecided
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -33,7 +34,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import check_instance_id, instance_id
 from ssgovern.model.health import CheckState
-from ssgovern.registry.entries import undecided
 from ssgovern.service.events import changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
 

@@ -22,10 +22,10 @@ from ssgovern.capabilities.configuration.releasing.releases import (
     attempt_from_wire,
     attempt_to_wire,
 )
+from ssgovern.core.registry.parts import Described
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
-from ssgovern.registry.parts import Described
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

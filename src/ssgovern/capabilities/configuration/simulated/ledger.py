@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
+from ssgovern.core.registry.parts import Part
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import topic_of
-from ssgovern.registry.parts import Part
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

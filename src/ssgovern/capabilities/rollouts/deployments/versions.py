@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.steering import takes_part
+from ssgovern.core.registry.entries import Service
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.instance import version_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.registry.entries import Service
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import model_pb2

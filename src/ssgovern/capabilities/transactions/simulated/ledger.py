@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from ssgovern.capabilities.transactions.log import Transactions
+from ssgovern.core.registry.parts import Part
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.registry.parts import Part
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 

@@ -6,10 +6,10 @@ import pytest
 from support.builders import session_of
 
 from ssgovern import limits
+from ssgovern.core.registry import sessions as sessions_module
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming, shards_of
 from ssgovern.errors import SsGovernError
-from ssgovern.registry import sessions as sessions_module
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming, shards_of
 
 TICK = 250.0
 

@@ -14,8 +14,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.registry.patch import UpdateLimits
 from ssgovern.errors import LimitExceededError, SsGovernError
-from ssgovern.registry.patch import UpdateLimits
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
 

@@ -10,17 +10,17 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.model import LogPosition, ServiceKey, SessionId
-from ssgovern.registry.decisions import (
+from ssgovern.core.registry.decisions import (
     OUT_OF_SERVICE,
     OperatorDecision,
     decision_from_wire,
     decision_to_wire,
 )
-from ssgovern.registry.entries import Service, StoredInstance, is_available, with_definitions
-from ssgovern.registry.health import has_lost_owner
-from ssgovern.registry.parts import Frozen
-from ssgovern.registry.state import ShardState
+from ssgovern.core.registry.entries import Service, StoredInstance, is_available, with_definitions
+from ssgovern.core.registry.health import has_lost_owner
+from ssgovern.core.registry.parts import Frozen
+from ssgovern.core.registry.state import ShardState
+from ssgovern.model import LogPosition, ServiceKey, SessionId
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 

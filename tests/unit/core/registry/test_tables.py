@@ -6,9 +6,9 @@ import random
 
 from support.builders import BILLING, ORDERS
 
+from ssgovern.core.registry.directory import Directory
+from ssgovern.core.registry.subscriptions import SubscriptionTable, within
 from ssgovern.model import Pattern, Reach, ServiceKey
-from ssgovern.registry.directory import Directory
-from ssgovern.registry.subscriptions import SubscriptionTable, within
 
 
 def pattern(prefix: str) -> Pattern:

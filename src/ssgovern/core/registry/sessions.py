@@ -29,9 +29,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
-from ssgovern.registry.expiry_hold import ExpiryHold
 
 _POSTPONED_MS = 1_000
 """How soon a lease whose expiry was postponed is looked at again."""

@@ -40,8 +40,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import ServerSession, SessionCounts, count_shards, shards_of
 from ssgovern.model import SHARDS
-from ssgovern.registry.sessions import ServerSession, SessionCounts, count_shards, shards_of
 
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""

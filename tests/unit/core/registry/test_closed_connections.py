@@ -7,9 +7,9 @@ from collections.abc import Iterable
 import pytest
 from support.builders import session_of
 
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.errors import SsGovernError
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 
 TICK = 250.0
 TTL = 5000.0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.core.registry.entries import StoredInstance, revision_in
 from ssgovern.errors import (
     LimitExceededError,
     NotOwnerError,
@@ -9,7 +10,6 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Outcome
-from ssgovern.registry.entries import StoredInstance, revision_in
 from ssgovern.wire.pb import native_pb2
 
 

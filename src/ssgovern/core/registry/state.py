@@ -16,11 +16,8 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.compiled import twin
-from ssgovern.errors import NotFoundError, SsGovernError
-from ssgovern.model import DONE, LogPosition, Outcome, Pattern, ServiceKey, SessionId, ShardId
-from ssgovern.model.topics import split_group
-from ssgovern.registry.decisions import UNDECIDED, apply_decision, decide
-from ssgovern.registry.entries import (
+from ssgovern.core.registry.decisions import UNDECIDED, apply_decision, decide
+from ssgovern.core.registry.entries import (
     NO_SESSION,
     Service,
     StoredInstance,
@@ -35,12 +32,20 @@ from ssgovern.registry.entries import (
     visible_owner,
     with_definitions,
 )
-from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEvents
-from ssgovern.registry.health import carry_results, has_lost_owner, settle_health, split_definitions
-from ssgovern.registry.parts import Part
-from ssgovern.registry.patch import patch_instance, update_limits
-from ssgovern.registry.refusals import refusal, refused_by_limit, unmet
-from ssgovern.registry.topics import CatchUp, Topic, TopicChange, Topics
+from ssgovern.core.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEvents
+from ssgovern.core.registry.health import (
+    carry_results,
+    has_lost_owner,
+    settle_health,
+    split_definitions,
+)
+from ssgovern.core.registry.parts import Part
+from ssgovern.core.registry.patch import patch_instance, update_limits
+from ssgovern.core.registry.refusals import refusal, refused_by_limit, unmet
+from ssgovern.core.registry.topics import CatchUp, Topic, TopicChange, Topics
+from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.model import DONE, LogPosition, Outcome, Pattern, ServiceKey, SessionId, ShardId
+from ssgovern.model.topics import split_group
 from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2

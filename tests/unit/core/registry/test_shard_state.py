@@ -19,9 +19,9 @@ from support.builders import (
 )
 
 from ssgovern import limits
+from ssgovern.core.registry.decisions import OUT_OF_SERVICE
 from ssgovern.errors import ErrorCode
 from ssgovern.model import LogPosition, Outcome, ServiceKey
-from ssgovern.registry.decisions import OUT_OF_SERVICE
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import APPLY_VERSION
 

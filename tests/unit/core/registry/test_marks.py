@@ -8,8 +8,8 @@ import pytest
 from support.builders import ORDERS, Shard, ended, registered, updated
 
 from ssgovern.capability import make_part
-from ssgovern.registry.snapshot import capture, encode_chunks, restore
-from ssgovern.registry.state import ShardState
+from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
+from ssgovern.core.registry.state import ShardState
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import APPLY_VERSION
 

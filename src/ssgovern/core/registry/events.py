@@ -16,9 +16,9 @@ from itertools import islice
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.core.registry.entries import StoredInstance
 from ssgovern.model import LogPosition
 from ssgovern.model.names import LINK_REPORTS_GROUP
-from ssgovern.registry.entries import StoredInstance
 
 
 class InstanceEvent(NamedTuple):

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple, Protocol
 
+from ssgovern.core.registry.topics import Topic, Topics
 from ssgovern.model import LogPosition, Outcome, ServiceKey
-from ssgovern.registry.topics import Topic, Topics
 
 
 class Frozen(Protocol):

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from support.builders import Shard
 
-from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import SessionTable, SessionTiming
+from ssgovern.core.registry.protection import Protection, ProtectionPolicy
+from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 
 
 @pytest.fixture

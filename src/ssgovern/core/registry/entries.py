@@ -7,11 +7,11 @@ be sent.
 from __future__ import annotations
 
 from ssgovern import limits
+from ssgovern.core.registry.decisions import OperatorDecision
+from ssgovern.core.registry.health import has_lost_owner, without_checks
+from ssgovern.core.registry.topics import Topic
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey, SessionId
-from ssgovern.registry.decisions import OperatorDecision
-from ssgovern.registry.health import has_lost_owner, without_checks
-from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import InstanceToRegister

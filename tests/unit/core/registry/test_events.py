@@ -6,10 +6,16 @@ import pytest
 from support.builders import deregistered, ended, registered, session_of, updated
 
 from ssgovern.capability import make_part
+from ssgovern.core.registry.entries import StoredInstance
+from ssgovern.core.registry.events import (
+    DEREGISTERED,
+    REGISTERED,
+    UPDATED,
+    InstanceEvent,
+    RecentEvents,
+)
+from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, ServiceKey, ShardId
-from ssgovern.registry.entries import StoredInstance
-from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, InstanceEvent, RecentEvents
-from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import log_pb2, native_pb2
 
 HERE = LogPosition(1, 1)
