@@ -22,6 +22,8 @@ from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import LogEntry, encode_records
+from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.membership.metadata import Metadata
@@ -38,8 +40,6 @@ from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
-from ssgovern.storage.format import LogEntry, encode_records
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import native_pb2
 
 

@@ -30,6 +30,8 @@ from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import LogEntry
+from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.push_driver import PushDriver
@@ -42,8 +44,6 @@ from ssgovern.node.shards.replica_driver import Snapshots
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
-from ssgovern.storage.format import LogEntry
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import InstanceToRegister
 

@@ -17,6 +17,7 @@ MOVED = {
     "replication": "core.replication",
     "controller": "core.controller",
     "registry": "core.registry",
+    "storage": "core.storage",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from ssgovern.core.storage import LogEntry, Wal, WalRecord, load_snapshots, write_snapshot
 from ssgovern.model import LogPosition
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealDisk
 from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.storage import LogEntry, Wal, WalRecord, load_snapshots, write_snapshot
 
 IDENTITY = b"0123456789abcdef"
 Body = Callable[[Callable[[], Disk]], Coroutine[Any, Any, Any]]

@@ -8,11 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.marks import sampled
 
-from ssgovern.errors import ConfigError, CorruptionError
-from ssgovern.model import LogPosition
-from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.storage import CUT, EPOCH, LogEntry, Wal, WalRecord, load_snapshots
-from ssgovern.storage.format import (
+from ssgovern.core.storage import CUT, EPOCH, LogEntry, Wal, WalRecord, load_snapshots
+from ssgovern.core.storage.format import (
     ENTRY,
     SegmentHeader,
     encode_records,
@@ -20,9 +17,12 @@ from ssgovern.storage.format import (
     parse_records,
     salt_of,
 )
-from ssgovern.storage.inspect import EndSeen, inspect_wal
-from ssgovern.storage.reader import SegmentReader, find_segments, segment_name
-from ssgovern.storage.snapshot import encode_snapshot, snapshot_name
+from ssgovern.core.storage.inspect import EndSeen, inspect_wal
+from ssgovern.core.storage.reader import SegmentReader, find_segments, segment_name
+from ssgovern.core.storage.snapshot import encode_snapshot, snapshot_name
+from ssgovern.errors import ConfigError, CorruptionError
+from ssgovern.model import LogPosition
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 
 IDENTITY = b"0123456789abcdef"
 SALT = salt_of(IDENTITY)

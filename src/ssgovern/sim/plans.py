@@ -11,8 +11,8 @@ from importlib.util import find_spec
 
 from ssgovern import limits
 from ssgovern.capability import built_in_by_package
+from ssgovern.core.storage.recovery import WalRecovery
 from ssgovern.sim.world import streams
-from ssgovern.storage.recovery import WalRecovery
 
 
 @dataclass(frozen=True, slots=True)

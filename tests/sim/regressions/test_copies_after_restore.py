@@ -11,6 +11,7 @@ from support.simulated_nodes import ADDRESSES, run_node
 import ssgovern
 from ssgovern.capability import make_part
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.backup import Backup, BackupWriter
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.offline.backup import BestCopies, write_states
 from ssgovern.node.offline.backup_access import AccessFound
@@ -18,7 +19,6 @@ from ssgovern.node.offline.restore import restore_backup
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
-from ssgovern.storage.backup import Backup, BackupWriter
 
 SHARDS = 64
 

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from ssgovern.cli.files.backup import access_text, back_up, backup, read_shard
 from ssgovern.cli.files.stopped import Stopped
 from ssgovern.client.values import ShardPiece
+from ssgovern.core.storage.backup import BackupWriter, Manifest
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,
@@ -25,7 +26,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition
 from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.storage.backup import BackupWriter, Manifest
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 if TYPE_CHECKING:

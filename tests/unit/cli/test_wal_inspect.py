@@ -9,8 +9,8 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from ssgovern.cli.app import app
+from ssgovern.core.storage import LogEntry, Wal, cut_record, epoch_promise
 from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.storage import LogEntry, Wal, cut_record, epoch_promise
 
 
 async def at_once(operation: str) -> None:

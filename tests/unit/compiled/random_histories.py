@@ -27,6 +27,8 @@ from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import LogEntry, encode_records
+from ssgovern.core.storage.wal import _note_ends
 from ssgovern.errors import DiskFullError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity
@@ -44,8 +46,6 @@ from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.plans import with_knobs
-from ssgovern.storage.format import LogEntry, encode_records
-from ssgovern.storage.wal import _note_ends
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
 

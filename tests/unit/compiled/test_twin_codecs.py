@@ -14,9 +14,9 @@ from ssgovern import compiled, limits
 from ssgovern.capabilities.telemetry.ingest.span_groups import group_spans
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
+from ssgovern.core.storage.format import LogEntry, encode_records
+from ssgovern.core.storage.wal import _note_ends
 from ssgovern.model import ServiceKey, ShardId
-from ssgovern.storage.format import LogEntry, encode_records
-from ssgovern.storage.wal import _note_ends
 from ssgovern.wire.codec import encode
 from ssgovern.wire.handmade import registered_record
 from ssgovern.wire.pb import log_pb2

@@ -43,6 +43,8 @@ from ssgovern.core.replication.messages import (
 )
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import COMMITTED, LogEntry
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
 from ssgovern.node.membership.metadata import Metadata, MetadataChange
@@ -51,8 +53,6 @@ from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShard, HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
-from ssgovern.storage.format import COMMITTED, LogEntry
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.records import encode_record
 

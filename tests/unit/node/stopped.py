@@ -11,14 +11,14 @@ from support.builders import epoch_started, registered
 
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.format import LogEntry
+from ssgovern.core.storage.snapshot import write_snapshot
+from ssgovern.core.storage.wal import Wal
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.shards.recovery import RecoveredShards, recover
 from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
-from ssgovern.storage.format import LogEntry
-from ssgovern.storage.snapshot import write_snapshot
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.codec import encode
 
 T = TypeVar("T")

@@ -12,6 +12,8 @@ from support.builders import epoch_started, registered, sole_primary
 
 from ssgovern import limits
 from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.storage.format import LogEntry
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import (
     DiskFullError,
     OverloadedError,
@@ -23,8 +25,6 @@ from ssgovern.model import NodeId, Outcome, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
-from ssgovern.storage.format import LogEntry
-from ssgovern.storage.wal import Wal
 
 ME = NodeId(1)
 SHARDS = 4

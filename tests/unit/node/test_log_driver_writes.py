@@ -13,10 +13,10 @@ from ssgovern.core.replication.messages import Assigned, Member
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import LogEntry
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, Outcome
 from ssgovern.node.shards.log_driver import LogDriver, Write
-from ssgovern.storage.format import LogEntry
 from ssgovern.wire.pb import log_pb2
 
 

@@ -13,13 +13,13 @@ from support.builders import registered
 from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.format import LogEntry, committed_record, cut_record, epoch_promise
+from ssgovern.core.storage.snapshot import write_snapshot
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
 from ssgovern.node.shards.recovery import RecoveredShards, recover
 from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.storage.format import LogEntry, committed_record, cut_record, epoch_promise
-from ssgovern.storage.snapshot import write_snapshot
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import log_pb2
 
 IDENTITY = bytes(16)

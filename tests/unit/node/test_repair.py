@@ -21,6 +21,10 @@ from ssgovern import limits
 from ssgovern.capability import make_part
 from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, epoch_promise
+from ssgovern.core.storage.salvage import Salvage
+from ssgovern.core.storage.snapshot import LIST, list_shards
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.node.access import store as access_store
@@ -31,10 +35,6 @@ from ssgovern.node.offline.fsck import Report, check
 from ssgovern.node.offline.markers import Damaged, read_damaged
 from ssgovern.node.offline.repair import Repaired, finish_repair, forget_votes, repair
 from ssgovern.node.shards.recovery import RecoveredShards, recover
-from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, epoch_promise
-from ssgovern.storage.salvage import Salvage
-from ssgovern.storage.snapshot import LIST, list_shards
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import log_pb2
 
 

@@ -8,8 +8,8 @@ from hosting import OTHER, PEER, SHARD, Hosting, body_of, row, settle, simulate,
 
 from ssgovern import limits
 from ssgovern.core.replication.messages import Appended, AppendEntries, ShardEntry
+from ssgovern.core.storage.format import CUT, ENTRY, EPOCH
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.storage.format import CUT, ENTRY, EPOCH
 
 
 async def replica(node: Hosting) -> None:

@@ -25,6 +25,8 @@ from stopped import (
 from ssgovern import limits
 from ssgovern.core.controller.access import AccessChange, AccessState, Grant, Role, Token, User
 from ssgovern.core.controller.standalone import decide_shard_map
+from ssgovern.core.storage.backup import Backup, BackupWriter, Manifest
+from ssgovern.core.storage.format import epoch_promise
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.access import store as access_store
@@ -34,8 +36,6 @@ from ssgovern.node.offline.backup import BestCopies, longest_of, read_directory,
 from ssgovern.node.offline.backup_access import latest_of, read_access
 from ssgovern.node.offline.restore import restore_backup
 from ssgovern.sim.world.disk import PowerCut
-from ssgovern.storage.backup import Backup, BackupWriter, Manifest
-from ssgovern.storage.format import epoch_promise
 
 GOLDEN = Path(__file__).parents[1] / "storage/golden"
 NEW = "/new"

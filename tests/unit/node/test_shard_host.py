@@ -23,9 +23,9 @@ from hosting import (
 from ssgovern import limits
 from ssgovern.core.controller.state import NodeRegistered
 from ssgovern.core.replication.messages import Appended, AppendEntries, Fenced, ShardEntry
+from ssgovern.core.storage.format import COMMITTED, CUT, ENTRY, EPOCH, committed_record
 from ssgovern.errors import DiskFullError, OutcomeUnknownError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.storage.format import COMMITTED, CUT, ENTRY, EPOCH, committed_record
 from ssgovern.wire.frames import MessageType
 
 # --- epochs ----------------------------------------------------------------------------------

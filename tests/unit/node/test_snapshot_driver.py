@@ -15,16 +15,16 @@ from support.builders import epoch_started, registered
 from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.format import WalRecord
+from ssgovern.core.storage.replay import ShardReplay
+from ssgovern.core.storage.snapshot import LIST, listed_shards, load_snapshots
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.recovery import recover
 from ssgovern.node.shards.snapshot_driver import SnapshotDriver
 from ssgovern.sim.world.disk import UNLIMITED, DiskImage, SimDisk
-from ssgovern.storage.format import WalRecord
-from ssgovern.storage.replay import ShardReplay
-from ssgovern.storage.snapshot import LIST, listed_shards, load_snapshots
-from ssgovern.storage.wal import Wal
 
 IDENTITY = b"\1" * 16
 

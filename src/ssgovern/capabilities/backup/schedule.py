@@ -21,6 +21,7 @@ from ssgovern.capabilities.backup.settings import BackupSettings
 from ssgovern.cli.files.backup import back_up, report_taken
 from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.client.registry import Registry
+from ssgovern.core.storage.backup import BackupWriter, remove_leftovers
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,
@@ -33,7 +34,6 @@ from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.container import check_writable
 from ssgovern.runtime.file_reader import in_thread
 from ssgovern.runtime.real import RealDisk
-from ssgovern.storage.backup import BackupWriter, remove_leftovers
 from ssgovern.wire.pb.health_pb2 import BackupFacts
 
 log = logging.getLogger("ssgovern.backup")

@@ -22,6 +22,7 @@ from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
 from ssgovern.core.controller.access import EMPTY_ACCESS
 from ssgovern.core.controller.access_codec import change_from_wire
+from ssgovern.core.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,
@@ -40,7 +41,6 @@ from ssgovern.node.offline.backup_settings import as_flags, settings_in, setting
 from ssgovern.node.offline.restore import restore_backup
 from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.runtime.container import check_writable
-from ssgovern.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers
 from ssgovern.wire.pb import health_pb2
 
 _SHARD_TIMEOUT_S = 60.0

@@ -13,10 +13,10 @@ from types import TracebackType
 from typing import TextIO
 
 from ssgovern.cli.output import is_terminal
+from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealDisk, RealRuntime
-from ssgovern.storage.overlay import OverlayDisk
 
 
 class Stopped:

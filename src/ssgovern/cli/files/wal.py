@@ -14,9 +14,9 @@ from ssgovern.capability import has_part, make_part
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import Cell, bytes_text, print_facts, print_json, print_table, visible
 from ssgovern.core.registry.parts import Described
+from ssgovern.core.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.runtime.real import RealDisk
-from ssgovern.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.wire.codec import MALFORMED, key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 

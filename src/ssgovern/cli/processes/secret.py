@@ -6,11 +6,11 @@ import asyncio
 from pathlib import Path
 
 from ssgovern.cli.new_secret import new_secret
+from ssgovern.core.storage.files import create_durably
 from ssgovern.errors import ConfigError
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership.cluster_secrets import read_file
 from ssgovern.runtime.real import RealDisk
-from ssgovern.storage.files import create_durably
 
 FILE = "cluster.secret"
 

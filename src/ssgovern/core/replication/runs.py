@@ -29,9 +29,9 @@ from ssgovern import limits
 from ssgovern.compiled import twin
 from ssgovern.core.replication.messages import Appended, AppendEntries, LogItem
 from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.storage.format import ENTRY, LogEntry
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
-from ssgovern.storage.format import ENTRY, LogEntry
 
 Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
 """Consecutive entries of one shard: (shard, epoch, after, committed, entries).

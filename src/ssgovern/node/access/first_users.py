@@ -22,6 +22,7 @@ from ssgovern.core.controller.access import (
     User,
     decide_access,
 )
+from ssgovern.core.storage.files import create_durably
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.node.access import store
 from ssgovern.node.access.passwords import hash_now, verify_now
@@ -29,7 +30,6 @@ from ssgovern.node.config.keys import AccessConfig, ServerConfig
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.service.access import Access, new_token
 from ssgovern.service.roles import BUILT_IN, role_named
-from ssgovern.storage.files import create_durably
 
 log = logging.getLogger("ssgovern.node")
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.core.controller.access_codec import change_from_wire, change_to_wire
+from ssgovern.core.storage.files import is_disk_full
 from ssgovern.errors import (
     ConfigError,
     CorruptionError,
@@ -21,7 +22,6 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.runtime import Disk
-from ssgovern.storage.files import is_disk_full
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import access_pb2
 

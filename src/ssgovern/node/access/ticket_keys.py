@@ -17,9 +17,9 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 
 from ssgovern.api.foreign.tickets import LIFE_MS_MAX, NO_KEY
+from ssgovern.core.storage.files import create_durably
 from ssgovern.errors import ConfigError, DiskFullError
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.storage.files import create_durably
 
 log = logging.getLogger("ssgovern.node")
 

@@ -30,14 +30,14 @@ from typing import Final, NamedTuple
 
 from ssgovern import limits
 from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
+from ssgovern.core.storage.format import ENTRY, LogEntry, WalRecord
+from ssgovern.core.storage.reader import find_segments
+from ssgovern.core.storage.snapshot import SnapshotFile, load_snapshots, write_snapshot
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import CorruptionError, InvalidArgumentError, RemoteProtocolError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.candidate.raft_codec import config_from_wire, config_to_wire
 from ssgovern.runtime import Disk
-from ssgovern.storage.format import ENTRY, LogEntry, WalRecord
-from ssgovern.storage.reader import find_segments
-from ssgovern.storage.snapshot import SnapshotFile, load_snapshots, write_snapshot
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import peer_pb2
 

@@ -13,11 +13,11 @@ from typing import Any, NamedTuple
 from ssgovern import limits
 from ssgovern.core.controller.rows import first_epoch
 from ssgovern.core.controller.state import NodeRow
+from ssgovern.core.storage.files import create_durably, pin_names
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import NodeId
 from ssgovern.node.offline.markers import check_finished
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.storage.files import create_durably, pin_names
 
 FILE = "node.json"
 FORMAT = 1

@@ -14,6 +14,8 @@ from typing import NamedTuple
 
 from ssgovern.core.registry.snapshot import capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.backup import BackupWriter, Manifest
+from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import ConfigError
 from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership import identity as identities
@@ -22,8 +24,6 @@ from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup_access import AccessFound, write_access
 from ssgovern.node.shards.recovery import OnRecovered, recover
 from ssgovern.runtime import Disk
-from ssgovern.storage.backup import BackupWriter, Manifest
-from ssgovern.storage.overlay import OverlayDisk
 from ssgovern.version import __version__
 
 _SEGMENT_BYTES = 1 << 30

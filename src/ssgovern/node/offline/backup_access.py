@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.core.controller.access_codec import change_from_wire, change_to_wire
+from ssgovern.core.storage.backup import Backup, BackupWriter
+from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import (
     ConfigError,
     CorruptionError,
@@ -23,8 +25,6 @@ from ssgovern.node.membership import identity as identities
 from ssgovern.node.offline.backup_settings import restored_cluster, settings_of
 from ssgovern.node.offline.raft_recovery import inspect_candidate
 from ssgovern.node.offline.repair import OpenDisk
-from ssgovern.storage.backup import Backup, BackupWriter
-from ssgovern.storage.overlay import OverlayDisk
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import access_pb2
 

@@ -10,6 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from ssgovern.core.storage.inspect import EndSeen, LogEnding, inspect_wal
+from ssgovern.core.storage.overlay import OverlayDisk
+from ssgovern.core.storage.salvage import Salvage, ShardSalvaged, salvage
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ShardId
 from ssgovern.node.access import store as access_store
@@ -20,9 +23,6 @@ from ssgovern.node.offline import markers
 from ssgovern.node.offline.repair import METADATA
 from ssgovern.node.shards.recovery import OnRecovered, recover
 from ssgovern.runtime import Disk
-from ssgovern.storage.inspect import EndSeen, LogEnding, inspect_wal
-from ssgovern.storage.overlay import OverlayDisk
-from ssgovern.storage.salvage import Salvage, ShardSalvaged, salvage
 
 _SEGMENT_BYTES = 1 << 30
 _IN_CLUSTER = "`--repair` keeps the damaged bytes aside, and the node fetches these shards anew"

@@ -14,10 +14,10 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from ssgovern.core.storage.files import create_durably, pin_names, remove_if_there, storage_failed
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.runtime import Disk
-from ssgovern.storage.files import create_durably, pin_names, remove_if_there, storage_failed
 
 RESTORING = "restore.json"
 RESTORED = "restored.json"

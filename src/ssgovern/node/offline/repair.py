@@ -25,14 +25,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
-from ssgovern.model import SHARDS, ShardId
-from ssgovern.node.membership import identity as identities
-from ssgovern.node.membership.identity import Identity
-from ssgovern.node.offline import markers
-from ssgovern.node.offline.markers import Damaged
-from ssgovern.runtime import Disk, Runtime
-from ssgovern.storage.files import (
+from ssgovern.core.storage.files import (
     TEMPORARY_SUFFIX,
     create_durably,
     is_disk_full,
@@ -40,7 +33,7 @@ from ssgovern.storage.files import (
     remove_if_there,
     storage_failed,
 )
-from ssgovern.storage.format import (
+from ssgovern.core.storage.format import (
     LogEntry,
     SegmentHeader,
     encode_records,
@@ -48,9 +41,16 @@ from ssgovern.storage.format import (
     epoch_promise,
     salt_of,
 )
-from ssgovern.storage.reader import segment_name
-from ssgovern.storage.salvage import Salvage
-from ssgovern.storage.snapshot import LIST, list_shards
+from ssgovern.core.storage.reader import segment_name
+from ssgovern.core.storage.salvage import Salvage
+from ssgovern.core.storage.snapshot import LIST, list_shards
+from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
+from ssgovern.model import SHARDS, ShardId
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.membership.identity import Identity
+from ssgovern.node.offline import markers
+from ssgovern.node.offline.markers import Damaged
+from ssgovern.runtime import Disk, Runtime
 
 METADATA = ("metadata", "metadata-snapshots")
 _NEW = ".repaired"

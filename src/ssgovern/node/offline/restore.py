@@ -29,6 +29,11 @@ from ssgovern.core.controller.access import AccessChange, AccessState, Role
 from ssgovern.core.controller.rows import first_epoch
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.backup import Backup, ShardSaved
+from ssgovern.core.storage.files import TEMPORARY_SUFFIX, pin_names, remove_if_there, storage_failed
+from ssgovern.core.storage.format import epoch_promise
+from ssgovern.core.storage.snapshot import write_snapshot
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.health.restores import RESTORE_MARK
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
@@ -39,11 +44,6 @@ from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup import OnShard
 from ssgovern.node.offline.backup_access import access_in
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.storage.backup import Backup, ShardSaved
-from ssgovern.storage.files import TEMPORARY_SUFFIX, pin_names, remove_if_there, storage_failed
-from ssgovern.storage.format import epoch_promise
-from ssgovern.storage.snapshot import write_snapshot
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.codec import MALFORMED
 
 

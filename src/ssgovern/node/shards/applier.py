@@ -20,9 +20,9 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.messages import LogItem
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.storage.format import LogEntry
 from ssgovern.model import ShardId
 from ssgovern.node.shards.hosted import HostedShard, HostedShards
-from ssgovern.storage.format import LogEntry
 from ssgovern.wire.records import decode_record
 
 log = logging.getLogger("ssgovern.node")

@@ -48,6 +48,7 @@ from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.runs import Held, Run, append_of, appended_of
+from ssgovern.core.storage.format import cut_record
 from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
 from ssgovern.node.shards.applier import Applier
@@ -62,7 +63,6 @@ from ssgovern.node.shards.replication_sender import (
 )
 from ssgovern.node.shards.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.storage.format import cut_record
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import log_pb2

@@ -22,10 +22,10 @@ from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.replication.runs import Held
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import LogEntry
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.shards.replication_sender import size_of
-from ssgovern.storage.format import LogEntry
 
 
 class HostedShard:

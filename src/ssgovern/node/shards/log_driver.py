@@ -28,6 +28,8 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import ENTRY, LogEntry, committed_record
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import (
     DiskFullError,
     OutcomeUnknownError,
@@ -37,8 +39,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
 from ssgovern.node.metrics.histogram import Histogram
-from ssgovern.storage.format import ENTRY, LogEntry, committed_record
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.records import Record, encode_record
 
 log = logging.getLogger("ssgovern.log")

@@ -17,15 +17,15 @@ from ssgovern.core.registry.snapshot import restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import ShardEntry
 from ssgovern.core.replication.shard_log import ShardLog
+from ssgovern.core.storage.format import CUT, ENTRY, LogEntry, WalRecord
+from ssgovern.core.storage.reader import find_segments
+from ssgovern.core.storage.recovery import OnRecord, RecoveryProgress
+from ssgovern.core.storage.replay import ShardReplay
+from ssgovern.core.storage.snapshot import has_snapshots, load_snapshots
+from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
 from ssgovern.runtime import Disk
-from ssgovern.storage.format import CUT, ENTRY, LogEntry, WalRecord
-from ssgovern.storage.reader import find_segments
-from ssgovern.storage.recovery import OnRecord, RecoveryProgress
-from ssgovern.storage.replay import ShardReplay
-from ssgovern.storage.snapshot import has_snapshots, load_snapshots
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import log_pb2
 from ssgovern.wire.records import Record, decode_record
 

@@ -39,6 +39,7 @@ from ssgovern.core.replication.messages import (
 )
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.runs import Held, ReceivedRun
+from ssgovern.core.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.node.shards.applier import Applier
@@ -46,7 +47,6 @@ from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.log_driver import LogDriver, Write
 from ssgovern.node.shards.replication_sender import Outbox
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.wire.pb import log_pb2
 
 log = logging.getLogger("ssgovern.shards")

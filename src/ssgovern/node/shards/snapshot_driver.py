@@ -19,12 +19,12 @@ from collections.abc import Callable, Iterable, Sequence
 from ssgovern import limits
 from ssgovern.core.registry.snapshot import capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
+from ssgovern.core.storage.format import LogEntry
+from ssgovern.core.storage.snapshot import list_shards, remove_snapshots, write_snapshot
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.runtime import Disk
-from ssgovern.storage.format import LogEntry
-from ssgovern.storage.snapshot import list_shards, remove_snapshots, write_snapshot
 
 log = logging.getLogger("ssgovern.snapshots")
 

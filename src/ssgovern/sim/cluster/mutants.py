@@ -40,6 +40,8 @@ from ssgovern.core.registry.sessions import ServerSession, SessionTable
 from ssgovern.core.replication.messages import AppendEntries, Effect, Send
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
+from ssgovern.core.storage.format import LogEntry
+from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.node.shards.host import ShardHost
@@ -47,8 +49,6 @@ from ssgovern.node.shards.hosted import HostedShard
 from ssgovern.node.shards.replica_driver import ReplicaDriver, _RunsWork
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
-from ssgovern.storage.format import LogEntry
-from ssgovern.storage.wal import Wal
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.pb import native_pb2
 

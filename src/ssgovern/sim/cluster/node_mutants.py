@@ -16,6 +16,7 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import CatchUp, TopicChange
 from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
+from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
 from ssgovern.node.node import Node
 from ssgovern.node.shards import snapshot_driver
@@ -32,7 +33,6 @@ from ssgovern.sim.cluster.mutants import (
 from ssgovern.sim.taps import Taps
 from ssgovern.sim.world.passing_disk import RetrySyncDisk
 from ssgovern.sim.world.process import Process
-from ssgovern.storage.wal import Wal
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 from ssgovern.wire.pb import log_pb2, native_pb2, raw_pb2
 

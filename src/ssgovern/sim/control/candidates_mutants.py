@@ -10,10 +10,10 @@ import contextlib
 from typing import Final, NamedTuple
 
 from ssgovern.core.raft import HardState, Raft, Ready
+from ssgovern.core.storage.format import LogEntry
 from ssgovern.errors import DiskFullError
 from ssgovern.node.candidate.raft_driver import RaftDriver
 from ssgovern.node.candidate.raft_storage import RaftStorage
-from ssgovern.storage.format import LogEntry
 
 
 class CandidateMutant(NamedTuple):

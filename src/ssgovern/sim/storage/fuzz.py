@@ -31,15 +31,7 @@ from collections import deque
 from collections.abc import Coroutine
 from typing import Final, NamedTuple
 
-from ssgovern.errors import CorruptionError, DiskFullError, StorageFailedError
-from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.runtime import Disk
-from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
-from ssgovern.sim.storage.mutants import HONEST, MUTANTS, StorageMutant
-from ssgovern.sim.storage.pauses import pause
-from ssgovern.sim.storage.truth import Fact, ShardTruth, StorageTruth, chunks_of, facts_of
-from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
-from ssgovern.storage import (
+from ssgovern.core.storage import (
     EPOCH,
     LogEntry,
     RecoveryProgress,
@@ -50,9 +42,17 @@ from ssgovern.storage import (
     epoch_promise,
     write_snapshot,
 )
-from ssgovern.storage.format import SEGMENT_HEADER_BYTES
-from ssgovern.storage.reader import find_segments
-from ssgovern.storage.recovery import WalRecovery
+from ssgovern.core.storage.format import SEGMENT_HEADER_BYTES
+from ssgovern.core.storage.reader import find_segments
+from ssgovern.core.storage.recovery import WalRecovery
+from ssgovern.errors import CorruptionError, DiskFullError, StorageFailedError
+from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.runtime import Disk
+from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
+from ssgovern.sim.storage.mutants import HONEST, MUTANTS, StorageMutant
+from ssgovern.sim.storage.pauses import pause
+from ssgovern.sim.storage.truth import Fact, ShardTruth, StorageTruth, chunks_of, facts_of
+from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
 
 IDENTITY: Final = b"crash-fuzz-node!"
 LIVES_PER_RUN: Final = 10

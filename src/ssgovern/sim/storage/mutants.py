@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
+from ssgovern.core.storage import LogEntry, SnapshotFile, Wal, WalRecord, load_snapshots
+from ssgovern.core.storage.files import storage_failed
+from ssgovern.core.storage.format import SEGMENT_HEADER_BYTES
+from ssgovern.core.storage.reader import SegmentReader
+from ssgovern.core.storage.recovery import WalRecovery, WalSegment
+from ssgovern.core.storage.replay import ShardReplay
 from ssgovern.errors import CorruptionError
 from ssgovern.model import LogPosition
 from ssgovern.runtime import Disk
 from ssgovern.sim.storage.repeating import Repeating
 from ssgovern.sim.storage.truth import ShardTruth
 from ssgovern.sim.world.passing_disk import AckBeforeSyncDisk, PassingDisk, RetrySyncDisk
-from ssgovern.storage import LogEntry, SnapshotFile, Wal, WalRecord, load_snapshots
-from ssgovern.storage.files import storage_failed
-from ssgovern.storage.format import SEGMENT_HEADER_BYTES
-from ssgovern.storage.reader import SegmentReader
-from ssgovern.storage.recovery import WalRecovery, WalSegment
-from ssgovern.storage.replay import ShardReplay
 
 
 class StorageMutant(NamedTuple):

@@ -12,11 +12,11 @@ import random
 from collections.abc import Callable
 from typing import Final
 
+from ssgovern.core.storage import LogEntry, Wal
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.sim.storage.pauses import pause
 from ssgovern.sim.storage.truth import ShardTruth, StorageTruth
-from ssgovern.storage import LogEntry, Wal
 
 _EVERYTHING: Final = LogPosition(1 << 32, 1 << 64)
 

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from random import Random
 from typing import Final, NamedTuple
 
+from ssgovern.core.storage import SnapshotFile
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.sim.cores.walks import ViolationError
-from ssgovern.storage import SnapshotFile
 
 _FACT: Final = struct.Struct(">IQI")
 

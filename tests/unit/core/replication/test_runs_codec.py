@@ -19,9 +19,9 @@ from ssgovern.core.replication.runs import (
     encode_held,
     encode_run,
 )
+from ssgovern.core.storage.format import LogEntry
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, ShardId
-from ssgovern.storage.format import LogEntry
 
 shards = st.integers(0, SHARDS - 1).map(ShardId)
 epochs = st.integers(0, limits.EPOCH_MAX)

@@ -10,12 +10,12 @@ from ssgovern.capabilities.configuration.commands.sync import DesiredItem
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.secrets import Keys
+from ssgovern.core.storage.backup import Backup
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import split_group
 from ssgovern.node.offline.restore import state_of
 from ssgovern.runtime.real import RealDisk
-from ssgovern.storage.backup import Backup
 from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
 
 

@@ -3,8 +3,8 @@
 The only I/O goes through `ssgovern.runtime.Disk`.
 """
 
-from ssgovern.storage.envelope import IDENTITY_BYTES
-from ssgovern.storage.format import (
+from ssgovern.core.storage.envelope import IDENTITY_BYTES
+from ssgovern.core.storage.format import (
     COMMITTED,
     CUT,
     ENTRY,
@@ -16,9 +16,9 @@ from ssgovern.storage.format import (
     cut_record,
     epoch_promise,
 )
-from ssgovern.storage.recovery import RecoveryProgress
-from ssgovern.storage.snapshot import SnapshotFile, load_snapshots, write_snapshot
-from ssgovern.storage.wal import SegmentSize, Wal
+from ssgovern.core.storage.recovery import RecoveryProgress
+from ssgovern.core.storage.snapshot import SnapshotFile, load_snapshots, write_snapshot
+from ssgovern.core.storage.wal import SegmentSize, Wal
 
 __all__ = [
     "COMMITTED",

@@ -33,23 +33,23 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from ssgovern import limits
-from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, SsGovernError
-from ssgovern.model import SHARDS, LogPosition
-from ssgovern.runtime import Disk
-from ssgovern.storage.envelope import (
+from ssgovern.core.storage.envelope import (
     IDENTITY_BYTES,
     decode_envelope,
     encode_envelope,
     envelope_bytes,
     header_crc,
 )
-from ssgovern.storage.files import (
+from ssgovern.core.storage.files import (
     TEMPORARY_SUFFIX,
     is_disk_full,
     pin_names,
     remove_if_there,
     storage_failed,
 )
+from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, SsGovernError
+from ssgovern.model import SHARDS, LogPosition
+from ssgovern.runtime import Disk
 
 FORMAT_VERSION: Final = 2
 _OLDEST_VERSION: Final = 1

@@ -8,11 +8,11 @@ import pytest
 from storage_drive import IDENTITY, disk_on, entry, recover, run
 from support.marks import sampled
 
+from ssgovern.core.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, cut_record
+from ssgovern.core.storage.salvage import Salvage, salvage
+from ssgovern.core.storage.snapshot import write_snapshot
 from ssgovern.model import LogPosition
 from ssgovern.sim.world.disk import DiskImage
-from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, cut_record
-from ssgovern.storage.salvage import Salvage, salvage
-from ssgovern.storage.snapshot import write_snapshot
 
 SHARDS = 4
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from ssgovern.core.storage.format import COMMITTED, CUT, ENTRY, WalRecord
+from ssgovern.core.storage.replay import ShardReplay
 from ssgovern.errors import CorruptionError
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.storage.format import COMMITTED, CUT, ENTRY, WalRecord
-from ssgovern.storage.replay import ShardReplay
 
 SHARD = 7
 

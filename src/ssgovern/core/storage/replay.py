@@ -16,9 +16,9 @@ between WAL records, because an entry can be overwritten by one from an older ep
 
 from __future__ import annotations
 
+from ssgovern.core.storage.format import COMMITTED, CUT, ENTRY, LogEntry, WalRecord, cut_record
 from ssgovern.errors import CorruptionError
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.storage.format import COMMITTED, CUT, ENTRY, LogEntry, WalRecord, cut_record
 
 
 class ShardReplay:

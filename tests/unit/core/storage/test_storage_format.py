@@ -7,10 +7,8 @@ from pathlib import Path
 import pytest
 
 from ssgovern import limits
-from ssgovern.errors import ConfigError, CorruptionError, LimitExceededError
-from ssgovern.model import LogPosition
-from ssgovern.storage.envelope import encode_envelope
-from ssgovern.storage.format import (
+from ssgovern.core.storage.envelope import encode_envelope
+from ssgovern.core.storage.format import (
     COMMITTED,
     CUT,
     MARK,
@@ -27,6 +25,8 @@ from ssgovern.storage.format import (
     parse_records,
     salt_of,
 )
+from ssgovern.errors import ConfigError, CorruptionError, LimitExceededError
+from ssgovern.model import LogPosition
 
 GOLDEN = Path(__file__).parent / "golden"
 IDENTITY = b"0123456789abcdef"

@@ -17,11 +17,8 @@ import re
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ssgovern.errors import CorruptionError
-from ssgovern.model import ORIGIN, SHARDS, LogPosition
-from ssgovern.runtime import Disk
-from ssgovern.storage.envelope import check_identity
-from ssgovern.storage.format import (
+from ssgovern.core.storage.envelope import check_identity
+from ssgovern.core.storage.format import (
     COMMITTED,
     ENTRY,
     EPOCH,
@@ -36,9 +33,12 @@ from ssgovern.storage.format import (
     record_length,
     salt_of,
 )
-from ssgovern.storage.reader import SegmentFile, SegmentReader, segment_name
-from ssgovern.storage.replay import ShardReplay
-from ssgovern.storage.snapshot import LIST, SnapshotFile, listed_shards, snapshot_named
+from ssgovern.core.storage.reader import SegmentFile, SegmentReader, segment_name
+from ssgovern.core.storage.replay import ShardReplay
+from ssgovern.core.storage.snapshot import LIST, SnapshotFile, listed_shards, snapshot_named
+from ssgovern.errors import CorruptionError
+from ssgovern.model import ORIGIN, SHARDS, LogPosition
+from ssgovern.runtime import Disk
 
 _SEGMENT = re.compile(r"wal-([0-9a-f]{16})\.log")
 

@@ -30,23 +30,23 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ssgovern import limits
-from ssgovern.errors import CorruptionError
-from ssgovern.model import SHARDS, LogPosition
-from ssgovern.runtime import Disk
-from ssgovern.storage.envelope import (
+from ssgovern.core.storage.envelope import (
     check_identity,
     decode_envelope,
     encode_envelope,
     envelope_bytes,
     header_crc,
 )
-from ssgovern.storage.files import (
+from ssgovern.core.storage.files import (
     TEMPORARY_SUFFIX,
     create_durably,
     pin_names,
     remove_if_there,
     storage_failed,
 )
+from ssgovern.errors import CorruptionError
+from ssgovern.model import SHARDS, LogPosition
+from ssgovern.runtime import Disk
 
 FORMAT_VERSION: Final = 1
 

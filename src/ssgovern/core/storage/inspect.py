@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import NamedTuple
 
+from ssgovern.core.storage.format import KIND_NAMES, SEGMENT_HEADER_BYTES, SegmentHeader, WalRecord
+from ssgovern.core.storage.reader import SegmentFile, SegmentReader, find_segments
 from ssgovern.errors import CorruptionError
 from ssgovern.runtime import Disk
-from ssgovern.storage.format import KIND_NAMES, SEGMENT_HEADER_BYTES, SegmentHeader, WalRecord
-from ssgovern.storage.reader import SegmentFile, SegmentReader, find_segments
 
 
 class LogEnding(Enum):

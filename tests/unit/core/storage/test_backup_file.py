@@ -10,11 +10,11 @@ from storage_drive import disk_on, run
 
 from ssgovern import limits
 from ssgovern.cli.app import print_error
+from ssgovern.core.storage.backup import AccessSaved, Backup, BackupWriter, Manifest
+from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import LogPosition
 from ssgovern.sim.world.disk import DiskImage
-from ssgovern.storage.backup import AccessSaved, Backup, BackupWriter, Manifest
-from ssgovern.storage.overlay import OverlayDisk
 
 GOLDEN = Path(__file__).parent / "golden"
 ID = b"0123456789abcdef"

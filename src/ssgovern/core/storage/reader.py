@@ -13,10 +13,7 @@ import re
 from typing import Final, NamedTuple
 
 from ssgovern import limits
-from ssgovern.errors import CorruptionError
-from ssgovern.model import SHARDS
-from ssgovern.runtime import Disk
-from ssgovern.storage.format import (
+from ssgovern.core.storage.format import (
     RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
     SYNCED_LSN_OFFSET,
@@ -28,6 +25,9 @@ from ssgovern.storage.format import (
     record_length,
     salt_of,
 )
+from ssgovern.errors import CorruptionError
+from ssgovern.model import SHARDS
+from ssgovern.runtime import Disk
 
 CHUNK_BYTES: Final = 256 << 10
 _PREFIX: Final = "wal-"

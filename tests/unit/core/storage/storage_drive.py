@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from ssgovern.core.storage import LogEntry, Wal, WalRecord
 from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.storage import LogEntry, Wal, WalRecord
 
 T = TypeVar("T")
 IDENTITY = b"0123456789abcdef"

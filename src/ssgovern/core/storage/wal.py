@@ -23,12 +23,9 @@ from typing import ClassVar, NamedTuple
 
 from ssgovern import limits
 from ssgovern.compiled import twin
-from ssgovern.errors import DiskFullError, LimitExceededError, StorageFailedError
-from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.runtime import Disk
-from ssgovern.storage.files import is_disk_full, storage_failed
-from ssgovern.storage.format import CUT, ENTRY, EPOCH, MARK, LogEntry, encode_records, salt_of
-from ssgovern.storage.recovery import (
+from ssgovern.core.storage.files import is_disk_full, storage_failed
+from ssgovern.core.storage.format import CUT, ENTRY, EPOCH, MARK, LogEntry, encode_records, salt_of
+from ssgovern.core.storage.recovery import (
     LogState,
     OnProgress,
     OnRecord,
@@ -36,6 +33,9 @@ from ssgovern.storage.recovery import (
     WalSegment,
     open_segment,
 )
+from ssgovern.errors import DiskFullError, LimitExceededError, StorageFailedError
+from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.runtime import Disk
 
 _MARK = (LogEntry(0, 0, 0, b"", MARK),)
 

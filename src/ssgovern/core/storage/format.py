@@ -24,14 +24,14 @@ from typing import Final, NamedTuple
 
 from ssgovern import limits
 from ssgovern.compiled import twin
-from ssgovern.errors import LimitExceededError
-from ssgovern.model import LogPosition
-from ssgovern.storage.envelope import (
+from ssgovern.core.storage.envelope import (
     IDENTITY_BYTES,
     decode_envelope,
     encode_envelope,
     envelope_bytes,
 )
+from ssgovern.errors import LimitExceededError
+from ssgovern.model import LogPosition
 
 FORMAT_VERSION: Final = 1
 

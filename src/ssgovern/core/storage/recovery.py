@@ -26,11 +26,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
 
-from ssgovern.errors import CorruptionError, DiskFullError
-from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.runtime import Disk
-from ssgovern.storage.envelope import check_identity
-from ssgovern.storage.files import (
+from ssgovern.core.storage.envelope import check_identity
+from ssgovern.core.storage.files import (
     TEMPORARY_SUFFIX,
     create_durably,
     is_disk_full,
@@ -38,7 +35,7 @@ from ssgovern.storage.files import (
     remove_if_there,
     storage_failed,
 )
-from ssgovern.storage.format import (
+from ssgovern.core.storage.format import (
     COMMITTED,
     CUT,
     ENTRY,
@@ -53,7 +50,7 @@ from ssgovern.storage.format import (
     parse_records,
     salt_of,
 )
-from ssgovern.storage.reader import (
+from ssgovern.core.storage.reader import (
     CHUNK_BYTES,
     Piece,
     SegmentFile,
@@ -62,6 +59,9 @@ from ssgovern.storage.reader import (
     is_segment_leftover,
     segment_name,
 )
+from ssgovern.errors import CorruptionError, DiskFullError
+from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.runtime import Disk
 
 
 class RecoveryProgress(NamedTuple):

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from storage_drive import disk_on, entry, recover, run
 
+from ssgovern.core.storage import epoch_promise
+from ssgovern.core.storage.format import SEGMENT_HEADER_BYTES
+from ssgovern.core.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.errors import CorruptionError
 from ssgovern.sim.world.disk import DiskImage
-from ssgovern.storage import epoch_promise
-from ssgovern.storage.format import SEGMENT_HEADER_BYTES
-from ssgovern.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 
 
 def log_of(image: DiskImage) -> None:

@@ -9,17 +9,17 @@ from pathlib import Path
 import pytest
 from storage_drive import IDENTITY, disk_on, run
 
-from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
-from ssgovern.model import LogPosition
-from ssgovern.sim.world.disk import DiskImage, PowerCut
-from ssgovern.storage import SnapshotFile, load_snapshots, write_snapshot
-from ssgovern.storage.snapshot import (
+from ssgovern.core.storage import SnapshotFile, load_snapshots, write_snapshot
+from ssgovern.core.storage.snapshot import (
     LIST,
     encode_snapshot,
     list_shards,
     listed_shards,
     snapshot_name,
 )
+from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
+from ssgovern.model import LogPosition
+from ssgovern.sim.world.disk import DiskImage, PowerCut
 
 GOLDEN = Path(__file__).parent / "golden" / "snapshot_v1.hex"
 LIST_GOLDEN = Path(__file__).parent / "golden" / "shards_v1.hex"

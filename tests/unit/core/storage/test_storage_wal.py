@@ -8,17 +8,7 @@ import random
 import pytest
 from storage_drive import IDENTITY, disk_on, entry, no_latency, recover, run
 
-from ssgovern.errors import (
-    ConfigError,
-    CorruptionError,
-    DiskFullError,
-    LimitExceededError,
-    StorageFailedError,
-)
-from ssgovern.model import LogPosition
-from ssgovern.runtime import SyncError
-from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
-from ssgovern.storage import (
+from ssgovern.core.storage import (
     CUT,
     ENTRY,
     EPOCH,
@@ -29,7 +19,17 @@ from ssgovern.storage import (
     cut_record,
     epoch_promise,
 )
-from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES
+from ssgovern.core.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES
+from ssgovern.errors import (
+    ConfigError,
+    CorruptionError,
+    DiskFullError,
+    LimitExceededError,
+    StorageFailedError,
+)
+from ssgovern.model import LogPosition
+from ssgovern.runtime import SyncError
+from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
 
 
 def cut_power(image: DiskImage, mode: PowerCut = PowerCut.ALL_LOST) -> None:
