@@ -19,7 +19,7 @@ from benchmarks.nodes import NODES, Nodes, cluster, is_balanced
 from benchmarks.ours import OurNode, status
 from benchmarks.report import Figure, Result, humane
 from ssgovern import Instance, Registry, connect
-from ssgovern.node.config.keys import SessionConfig
+from ssgovern.server.node.config.keys import SessionConfig
 
 _CLIENTS = 3_200
 """For each cluster. With six connections to the two together, they fit into 20,000 descriptors."""

@@ -25,19 +25,19 @@ from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry, encode_records
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
-from ssgovern.node.membership.identity import Identity
-from ssgovern.node.membership.metadata import Metadata
-from ssgovern.node.membership.sole import SoleMembership
-from ssgovern.node.push_driver import PushDriver
-from ssgovern.node.session_driver import SessionDriver
-from ssgovern.node.shards.applier import Applier
-from ssgovern.node.shards.host import ShardHost
-from ssgovern.node.shards.hosted import HostedShards
-from ssgovern.node.shards.log_driver import LogDriver
-from ssgovern.node.shards.placement import ShardPlacement
-from ssgovern.node.shards.replica_driver import Snapshots
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.membership.identity import Identity
+from ssgovern.server.node.membership.metadata import Metadata
+from ssgovern.server.node.membership.sole import SoleMembership
+from ssgovern.server.node.push_driver import PushDriver
+from ssgovern.server.node.session_driver import SessionDriver
+from ssgovern.server.node.shards.applier import Applier
+from ssgovern.server.node.shards.host import ShardHost
+from ssgovern.server.node.shards.hosted import HostedShards
+from ssgovern.server.node.shards.log_driver import LogDriver
+from ssgovern.server.node.shards.placement import ShardPlacement
+from ssgovern.server.node.shards.replica_driver import Snapshots
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2

@@ -33,15 +33,15 @@ from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
-from ssgovern.node.membership.metadata import Metadata
-from ssgovern.node.push_driver import PushDriver
-from ssgovern.node.shards.applier import Applier
-from ssgovern.node.shards.host import ShardHost
-from ssgovern.node.shards.hosted import HostedShards
-from ssgovern.node.shards.log_driver import LogDriver
-from ssgovern.node.shards.placement import ShardPlacement
-from ssgovern.node.shards.replica_driver import Snapshots
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.membership.metadata import Metadata
+from ssgovern.server.node.push_driver import PushDriver
+from ssgovern.server.node.shards.applier import Applier
+from ssgovern.server.node.shards.host import ShardHost
+from ssgovern.server.node.shards.hosted import HostedShards
+from ssgovern.server.node.shards.log_driver import LogDriver
+from ssgovern.server.node.shards.placement import ShardPlacement
+from ssgovern.server.node.shards.replica_driver import Snapshots
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import model_pb2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from manual.tables import plain, table
-from ssgovern.node.config.keys import ConfigKey, config_keys
+from ssgovern.server.node.config.keys import ConfigKey, config_keys
 
 
 def pages() -> dict[str, str]:

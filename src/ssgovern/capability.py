@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from ssgovern.cli.doctor.visit import DoctorCheck
     from ssgovern.core.registry.parts import Part
     from ssgovern.model import Demand, ServiceKey
-    from ssgovern.node.config.keys import Section
-    from ssgovern.node.lifecycle import RunContext
+    from ssgovern.server.node.config.keys import Section
+    from ssgovern.server.node.lifecycle import RunContext
     from ssgovern.service.registry import RegistryService
     from ssgovern.sim.judges.capability import Judged
     from ssgovern.wire.pb.health_pb2 import NodeFacts

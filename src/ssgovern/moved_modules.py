@@ -18,6 +18,7 @@ MOVED = {
     "controller": "core.controller",
     "registry": "core.registry",
     "storage": "core.storage",
+    "node": "server.node",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -27,7 +27,7 @@ from ssgovern.core.raft.messages import (
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.limits import EPOCH_MAX, REVISION_MAX
 from ssgovern.model import NodeId
-from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
+from ssgovern.server.node.candidate.raft_codec import decode_messages, encode_messages
 from ssgovern.wire.pb import peer_pb2
 
 NODES = st.integers(1, 2**64 - 1).map(NodeId)

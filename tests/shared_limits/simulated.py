@@ -13,8 +13,8 @@ from shared_limits.trace import Comparison, Trace
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.model import shard_of
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime

@@ -12,9 +12,9 @@ import pytest
 import ssgovern
 from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.service import CheckService
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime

@@ -16,7 +16,7 @@ from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
-from ssgovern.node.node import Node
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import draw_cluster
 from ssgovern.sim.cluster.taps import ClusterTaps

@@ -19,8 +19,8 @@ from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import Registry, connect
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.model import NodeId, ServiceKey, SessionId, shard_of
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.cluster.scenario import scripted_cluster
 from ssgovern.sim.world.process import Process

@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 
 import ssgovern
-from ssgovern.node.config.load import load_config
-from ssgovern.node.enrolment import Enrolment
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.enrolment import Enrolment
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -18,10 +18,10 @@ from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection
 from benchmarks.protocol_cases import http_request, to_consul, to_eureka
 from benchmarks.zookeeper_cases import provider_of
 from ssgovern import limits
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
-from ssgovern.node.server import serve_protocols
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
+from ssgovern.server.node.server import serve_protocols
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -20,9 +20,9 @@ from ssgovern.api.foreign.topic_cache import (
 from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -15,7 +15,7 @@ import pytest
 
 from ssgovern.client.registry import Registry, connect
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.node.node import Node
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.cluster.scenario import scripted_cluster
 from ssgovern.sim.world.process import Process

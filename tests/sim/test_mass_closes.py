@@ -20,9 +20,9 @@ from ssgovern.client.registry import connect
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, SessionTiming
 from ssgovern.model import SessionId
-from ssgovern.node.config.keys import ListenConfig, ServerConfig
-from ssgovern.node.node import Node
-from ssgovern.node.session_driver import SessionDriver
+from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
+from ssgovern.server.node.node import Node
+from ssgovern.server.node.session_driver import SessionDriver
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -30,8 +30,8 @@ from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -23,8 +23,8 @@ from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.client.following import cache
 from ssgovern.errors import NotFoundError
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.disk import DiskImage
 from ssgovern.sim.world.runtime import SimRuntime

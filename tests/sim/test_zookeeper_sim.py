@@ -13,9 +13,9 @@ import pytest
 
 from ssgovern.capabilities.zookeeper import wire
 from ssgovern.capabilities.zookeeper.wire import Code, Op
-from ssgovern.node.config.load import load_config
-from ssgovern.node.node import Node
-from ssgovern.node.server import serve_protocols
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.node import Node
+from ssgovern.server.node.server import serve_protocols
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
-from ssgovern.node.tls.certificates import CertifiedKey, issue, make_ca, write_pem
+from ssgovern.server.node.tls.certificates import CertifiedKey, issue, make_ca, write_pem
 from ssgovern.transport.tls import Trust
 from ssgovern.transport.tls_context import OwnCertificate, dialling_context, listening_context
 

@@ -33,9 +33,9 @@ _FORKS.set_forkserver_preload(
         *(as_component(each)().callback.__module__ for each, _ in _commands().values()),
         "uvloop",
         "ssgovern.cli.app",
-        "ssgovern.node.server",
-        "ssgovern.node.http",
-        "ssgovern.node.membership.cluster",
+        "ssgovern.server.node.server",
+        "ssgovern.server.node.http",
+        "ssgovern.server.node.membership.cluster",
     ]
 )
 # Starting a fork polls all other forks, and two threads must not read the same exit code.

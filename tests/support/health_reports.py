@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ssgovern.node.config.load import load_config
-from ssgovern.node.health.redaction import settings_of
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.health.redaction import settings_of
 from ssgovern.wire.pb import health_pb2 as pb
 
 NOW_MS = 1_800_000_000_000

@@ -22,8 +22,8 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
-from ssgovern.node.push_driver import PushDriver
 from ssgovern.runtime import Runtime
+from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import APPLY_VERSION, Record

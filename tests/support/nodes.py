@@ -16,7 +16,9 @@ from google.protobuf.message import Message
 
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
-from ssgovern.node.config.keys import (
+from ssgovern.runtime import Runtime
+from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.config.keys import (
     LimitsConfig,
     ListenConfig,
     ProtectionConfig,
@@ -25,10 +27,8 @@ from ssgovern.node.config.keys import (
     StorageConfig,
     with_all_sections,
 )
-from ssgovern.node.node import Node, NodeReady
-from ssgovern.node.server import open_http, serve_protocols
-from ssgovern.runtime import Runtime
-from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.node import Node, NodeReady
+from ssgovern.server.node.server import open_http, serve_protocols
 from ssgovern.service.node_tokens import NodeTokens
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

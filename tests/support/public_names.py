@@ -13,7 +13,7 @@ import ssgovern
 from ssgovern.api.http.openapi import openapi_document
 from ssgovern.api.http.operations import OPERATIONS
 from ssgovern.cli.app import app
-from ssgovern.node.config.keys import config_keys
+from ssgovern.server.node.config.keys import config_keys
 
 
 def _python(path: str, value: object) -> Iterator[str]:

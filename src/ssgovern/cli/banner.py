@@ -11,12 +11,12 @@ from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import counted, toned
 from ssgovern.compiled import HOT_PATH
 from ssgovern.model import instance_id
-from ssgovern.node.config.topology import is_any
+from ssgovern.server.node.config.topology import is_any
 from ssgovern.version import __version__
 
 if TYPE_CHECKING:
-    from ssgovern.node.config.keys import ServerConfig
-    from ssgovern.node.node import NodeReady
+    from ssgovern.server.node.config.keys import ServerConfig
+    from ssgovern.server.node.node import NodeReady
 
 
 def banner(

@@ -19,14 +19,14 @@ from ssgovern.cli.banner import banner
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import Cell, is_terminal, print_facts, print_json, visible
 from ssgovern.model import instance_id
-from ssgovern.node.config import processes
-from ssgovern.node.config.keys import ConfigKey, ServerConfig, config_keys
-from ssgovern.node.config.load import DEFAULT_FILE, load_config
 from ssgovern.runtime.container import check_writable, describe_probe
+from ssgovern.server.node.config import processes
+from ssgovern.server.node.config.keys import ConfigKey, ServerConfig, config_keys
+from ssgovern.server.node.config.load import DEFAULT_FILE, load_config
 
 if TYPE_CHECKING:
-    from ssgovern.node.node import NodeReady
-    from ssgovern.node.shards.recovery import StartProgress
+    from ssgovern.server.node.node import NodeReady
+    from ssgovern.server.node.shards.recovery import StartProgress
 
 _SHORT = {
     "listen.host": ("--host",),
@@ -115,8 +115,8 @@ def server(
     source = "" if config_file is None else str(config_file)
     if check:
         from ssgovern.cli.cluster.stored_id import id_in
-        from ssgovern.node.enrolment import founder_id, with_id
-        from ssgovern.node.start_check import check_start
+        from ssgovern.server.node.enrolment import founder_id, with_id
+        from ssgovern.server.node.start_check import check_start
 
         own = config
         if config.needs_id:
@@ -158,10 +158,10 @@ def run_server(
 ) -> int:
     """Run a node, or a machine's nodes, until SIGTERM or Ctrl-C."""
     from ssgovern.compiled import HOT_PATH
-    from ssgovern.node.enrolment import Enrolment, with_id
-    from ssgovern.node.logs import set_up_logs
-    from ssgovern.node.server import run
     from ssgovern.runtime.real import RealRuntime
+    from ssgovern.server.node.enrolment import Enrolment, with_id
+    from ssgovern.server.node.logs import set_up_logs
+    from ssgovern.server.node.server import run
 
     check_writable(config.data_dir)
     is_supervised = processes.needs_supervisor(config)

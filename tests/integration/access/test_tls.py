@@ -19,7 +19,7 @@ from support.processes import NodeProcess
 import ssgovern
 from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.errors import PeerRefusedError
-from ssgovern.node.tls.certificates import issue
+from ssgovern.server.node.tls.certificates import issue
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.tls_context import dialling_context
 from ssgovern.wire.codec import encode

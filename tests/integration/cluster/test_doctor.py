@@ -17,7 +17,7 @@ from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
-from ssgovern.node.tls.certificates import issue, make_ca
+from ssgovern.server.node.tls.certificates import issue, make_ca
 
 
 def checks_of(done: subprocess.CompletedProcess[str]) -> list[str]:

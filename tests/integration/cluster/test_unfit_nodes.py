@@ -20,7 +20,7 @@ from support.nacos_clients import nacos_port
 from support.waiting import wait_until
 
 from ssgovern import blocking
-from ssgovern.node.tls.certificates import issue
+from ssgovern.server.node.tls.certificates import issue
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

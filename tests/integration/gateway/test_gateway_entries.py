@@ -27,7 +27,7 @@ from ssgovern.capabilities.rules.language.entries import forwarded_path
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance
-from ssgovern.node.tls.certificates import issue
+from ssgovern.server.node.tls.certificates import issue
 
 
 @pytest.fixture(scope="module")

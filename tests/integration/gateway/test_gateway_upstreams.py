@@ -24,7 +24,7 @@ import ssgovern.blocking
 from ssgovern.capabilities.proxy.agent.hosts import HostNames
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance
-from ssgovern.node.tls.certificates import write_pem
+from ssgovern.server.node.tls.certificates import write_pem
 
 
 class _Echo(BaseHTTPRequestHandler):

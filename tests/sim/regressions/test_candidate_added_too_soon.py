@@ -10,8 +10,8 @@ from support.clusters import is_whole, until_status
 from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
-from ssgovern.node.membership.data_loss import DataLoss
-from ssgovern.node.offline.markers import Damaged, write_damaged
+from ssgovern.server.node.membership.data_loss import DataLoss
+from ssgovern.server.node.offline.markers import Damaged, write_damaged
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

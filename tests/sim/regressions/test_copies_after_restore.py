@@ -13,9 +13,9 @@ from ssgovern.capability import make_part
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.storage.backup import Backup, BackupWriter
 from ssgovern.model import NodeId, ShardId
-from ssgovern.node.offline.backup import BestCopies, write_states
-from ssgovern.node.offline.backup_access import AccessFound
-from ssgovern.node.offline.restore import restore_backup
+from ssgovern.server.node.offline.backup import BestCopies, write_states
+from ssgovern.server.node.offline.backup_access import AccessFound
+from ssgovern.server.node.offline.restore import restore_backup
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.node.config.keys import (
+from ssgovern.server.node.config.keys import (
     AccessConfig,
     ClusterConfig,
     ListenConfig,
     NodeConfig,
     ServerConfig,
 )
-from ssgovern.node.node import Node
-from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.server.node.node import Node
+from ssgovern.server.node.shards.recovery import StartProgress
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 

@@ -9,8 +9,8 @@ import pytest
 from ssgovern.client.following.subscription import PrefixSubscription
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import UnavailableError
-from ssgovern.node.config.keys import ListenConfig, ServerConfig
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
+from ssgovern.server.node.node import Node
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 

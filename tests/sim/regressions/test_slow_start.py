@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from ssgovern.client.registry import Registry, connect
-from ssgovern.node.config.keys import ListenConfig, ServerConfig, SessionConfig
-from ssgovern.node.node import Node
+from ssgovern.server.node.config.keys import ListenConfig, ServerConfig, SessionConfig
+from ssgovern.server.node.node import Node
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 

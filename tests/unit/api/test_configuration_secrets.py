@@ -21,7 +21,7 @@ from ssgovern.errors import (
     PermissionDeniedError,
     UnavailableError,
 )
-from ssgovern.node.config.keys import ServerConfig
+from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2
 

@@ -34,8 +34,8 @@ from ssgovern.client.registry import Registry
 from ssgovern.errors import ShuttingDownError, UnavailableError
 from ssgovern.health.findings import Level, found
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
-from ssgovern.node.config.keys import HttpConfig
-from ssgovern.node.http import NodeBackend
+from ssgovern.server.node.config.keys import HttpConfig
+from ssgovern.server.node.http import NodeBackend
 from ssgovern.service.access import Access, Principal
 from ssgovern.service.roles import BUILT_IN
 from ssgovern.wire.codec import key_to_wire

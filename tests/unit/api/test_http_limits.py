@@ -17,7 +17,7 @@ from ssgovern.api.http.port.connection_limits import ConnectionTable
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.errors import ClosedError
-from ssgovern.node.http import HttpPort
+from ssgovern.server.node.http import HttpPort
 from ssgovern.wire.frames import MessageType
 
 LIVE = b"GET /healthz/live HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"

@@ -7,7 +7,7 @@ import pytest
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.origins import origin_of
-from ssgovern.node.config.values import networks
+from ssgovern.server.node.config.values import networks
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from ssgovern.api.http.sign_on import people
 from ssgovern.api.http.sign_on.provider import FlowSecrets, Provider
 from ssgovern.core.controller import access
 from ssgovern.errors import UnauthenticatedError, UnavailableError
-from ssgovern.node.config import values
+from ssgovern.server.node.config import values
 from ssgovern.service.roles import BUILT_IN
 
 ISSUER = "https://id.example"

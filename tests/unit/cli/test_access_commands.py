@@ -12,11 +12,11 @@ from ssgovern.cli.app import app
 from ssgovern.core.controller.access import AccessState
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import NodeId
-from ssgovern.node.access.passwords import Passwords
-from ssgovern.node.access.store import load
-from ssgovern.node.config.load import load_config
-from ssgovern.node.membership.identity import Identity, create
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.access.passwords import Passwords
+from ssgovern.server.node.access.store import load
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.membership.identity import Identity, create
 from ssgovern.service.access import Access
 
 

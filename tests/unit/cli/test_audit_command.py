@@ -20,7 +20,7 @@ from ssgovern.cli.app import app
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.audit import AuditTail
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.node.config.keys import AccessConfig, HttpConfig, config_keys
+from ssgovern.server.node.config.keys import AccessConfig, HttpConfig, config_keys
 from ssgovern.service.access import Principal, new_token
 from ssgovern.wire.pb import native_pb2
 

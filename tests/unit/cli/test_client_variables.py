@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 import ssgovern
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.load import load_config
 
 _DECLARED = re.compile(r'(?:envvar=|^[A-Z_]+ = )"(SS_GOVERN_[A-Z_]*[A-Z])"', re.MULTILINE)
 

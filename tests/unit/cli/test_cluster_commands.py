@@ -16,8 +16,8 @@ from ssgovern.cli.app import app
 from ssgovern.cli.cluster.join import toml_of, write_new
 from ssgovern.cli.cluster.stored_id import id_in
 from ssgovern.errors import ConfigError, InvalidArgumentError, PermissionDeniedError
-from ssgovern.node.config.keys import config_keys
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.keys import config_keys
+from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

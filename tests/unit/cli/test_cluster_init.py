@@ -18,11 +18,11 @@ from click.testing import CliRunner
 from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
 from ssgovern.cli.app import app
 from ssgovern.errors import ConfigError
-from ssgovern.node.access.store import founding_access
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.config.load import load_config
-from ssgovern.node.tls.certificates import read_certificates
-from ssgovern.node.tls.ports import read_material
+from ssgovern.server.node.access.store import founding_access
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.tls.certificates import read_certificates
+from ssgovern.server.node.tls.ports import read_material
 from ssgovern.service.access import Access
 
 THREE = "10.0.0.1 b.example [fd00::3]:7500"

@@ -24,10 +24,10 @@ from support.pods import documented, manifests
 import ssgovern
 from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.cli.app import LazyGroup, app
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.config.load import load_config
-from ssgovern.node.enrolment import founder_id, with_id
 from ssgovern.runtime.container import cores_max, describe_probe, memory_bytes_max
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.enrolment import founder_id, with_id
 
 ROOT = Path(__file__).parents[3]
 DOCKERFILE = ROOT / "Dockerfile"

@@ -13,7 +13,7 @@ from ssgovern.cli.demo import shop
 from ssgovern.cli.demo.cluster import NODES_MAX, configurations
 from ssgovern.cli.demo.steps import HOST, free_ports
 from ssgovern.errors import ConfigError
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.load import load_config
 
 
 @pytest.mark.parametrize("count", range(2, NODES_MAX + 1))

@@ -17,7 +17,7 @@ from ssgovern.cli.admin.activity import _line
 from ssgovern.cli.app import app
 from ssgovern.client.operating.observed import Event, FieldChange
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.node.config.keys import config_keys
+from ssgovern.server.node.config.keys import config_keys
 
 
 def call(address: str, *arguments: str) -> Result:

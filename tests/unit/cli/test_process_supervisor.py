@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from ssgovern.cli.processes.supervisor import NodeProcessHandle
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.load import load_config
 
 
 def test_a_start_that_the_system_refuses_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,16 +13,16 @@ from ssgovern.cli.app import app
 from ssgovern.cli.banner import banner
 from ssgovern.cli.server import StartProgressLine
 from ssgovern.model import NodeId
-from ssgovern.node.config.keys import (
+from ssgovern.server.node.config.keys import (
     ClusterConfig,
     ListenConfig,
     NodeConfig,
     ServerConfig,
     config_keys,
 )
-from ssgovern.node.membership.identity import Identity
-from ssgovern.node.node import NodeReady
-from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.server.node.membership.identity import Identity
+from ssgovern.server.node.node import NodeReady
+from ssgovern.server.node.shards.recovery import StartProgress
 
 
 def check(*arguments: str, **environ: str) -> Result:

@@ -31,15 +31,15 @@ from ssgovern.core.storage.format import LogEntry, encode_records
 from ssgovern.core.storage.wal import _note_ends
 from ssgovern.errors import DiskFullError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, ShardId
-from ssgovern.node.membership.identity import Identity
-from ssgovern.node.membership.metadata import Metadata
-from ssgovern.node.membership.sole import SoleMembership
-from ssgovern.node.session_driver import SessionDriver
-from ssgovern.node.shards.applier import Applier
-from ssgovern.node.shards.host import ShardHost
-from ssgovern.node.shards.hosted import HostedShards
-from ssgovern.node.shards.log_driver import LogDriver
-from ssgovern.node.shards.placement import ShardPlacement
+from ssgovern.server.node.membership.identity import Identity
+from ssgovern.server.node.membership.metadata import Metadata
+from ssgovern.server.node.membership.sole import SoleMembership
+from ssgovern.server.node.session_driver import SessionDriver
+from ssgovern.server.node.shards.applier import Applier
+from ssgovern.server.node.shards.host import ShardHost
+from ssgovern.server.node.shards.hosted import HostedShards
+from ssgovern.server.node.shards.log_driver import LogDriver
+from ssgovern.server.node.shards.placement import ShardPlacement
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService

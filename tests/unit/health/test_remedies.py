@@ -12,9 +12,9 @@ from ssgovern.errors import Cause, PeerRefusedError
 from ssgovern.health.causes import with_causes
 from ssgovern.health.findings import found, from_wire, to_wire
 from ssgovern.health.nodes import check_nodes
-from ssgovern.node.config.load import load_config
-from ssgovern.node.health.machine import describe
-from ssgovern.node.health.redaction import settings_of
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.health.machine import describe
+from ssgovern.server.node.health.redaction import settings_of
 from ssgovern.transport.refusals import Refusals
 
 

@@ -14,7 +14,7 @@ from ssgovern.capabilities.rules.language.matching import compile_key, compile_m
 from ssgovern.capabilities.rules.language.model import Match
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model.hosts import Address, address_in, counted_as, is_loopback
-from ssgovern.node.config.values import networks
+from ssgovern.server.node.config.values import networks
 from ssgovern.service.health import TargetPolicy
 from ssgovern.service.search import SearchText
 from ssgovern.wire.pb import model_pb2

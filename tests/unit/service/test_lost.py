@@ -8,7 +8,7 @@ from support.node_cores import Answer, Rig, Wire
 
 from ssgovern import limits
 from ssgovern.model import ServiceKey
-from ssgovern.node.config.values import parse_keeping
+from ssgovern.server.node.config.values import parse_keeping
 from ssgovern.service.lost import LostInstances
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2

@@ -30,10 +30,10 @@ from ssgovern.errors import (
     StorageFailedError,
 )
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.container import check_writable
 from ssgovern.runtime.file_reader import in_thread
 from ssgovern.runtime.real import RealDisk
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.wire.pb.health_pb2 import BackupFacts
 
 log = logging.getLogger("ssgovern.backup")

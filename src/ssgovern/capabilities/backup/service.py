@@ -15,8 +15,8 @@ from typing import Any
 
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.backup.settings import BackupSettings
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import health_pb2 as pb
 

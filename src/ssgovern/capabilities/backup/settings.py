@@ -6,8 +6,8 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from ssgovern.node.config import values
-from ssgovern.node.config.keys import Allowed, Section
+from ssgovern.server.node.config import values
+from ssgovern.server.node.config.keys import Allowed, Section
 
 
 class BackupSettings(Section):

@@ -38,9 +38,9 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shard_of
 from ssgovern.model.health import bounded_output, parse_target
 from ssgovern.model.hosts import is_loopback
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.health import TargetPolicy, admit_checks, check_state, literal_addresses
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire

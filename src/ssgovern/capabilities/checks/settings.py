@@ -8,7 +8,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from ssgovern.node.config.keys import Allowed, Section
+from ssgovern.server.node.config.keys import Allowed, Section
 
 _NAME = re.compile(r"(\*\.)?([a-z0-9_-]+\.)*[a-z][a-z0-9_-]*\.?")
 

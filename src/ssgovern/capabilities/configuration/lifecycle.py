@@ -12,7 +12,7 @@ from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 _logger = logging.getLogger("ssgovern.config")
 

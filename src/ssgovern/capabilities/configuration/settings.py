@@ -7,8 +7,8 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from ssgovern.node.config import values
-from ssgovern.node.config.keys import Allowed, Section
+from ssgovern.server.node.config import values
+from ssgovern.server.node.config.keys import Allowed, Section
 
 _SECRET_KEY = re.compile(r"[0-9a-f]{64}")
 

@@ -22,7 +22,7 @@ from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.capabilities.consul.status import StatusRoutes
 from ssgovern.capabilities.consul.store import KeyStore
 from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 _UNSUPPORTED = (
     *("acl", "config", "connect", "coordinate", "event", "operator", "peering", "peerings"),

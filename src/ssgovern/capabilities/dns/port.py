@@ -18,7 +18,7 @@ from typing import Any, cast
 from ssgovern.capabilities.dns.messages import DnsQuery, Rcode, read_query
 from ssgovern.capabilities.dns.resolver import Resolver
 from ssgovern.capabilities.dns.settings import DnsSettings
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.transport.listening import listen
 
 _WAITING_MAX = 1_024

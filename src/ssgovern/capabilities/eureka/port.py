@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from ssgovern.capabilities.eureka.routes import EurekaRoutes
 from ssgovern.capabilities.eureka.settings import EurekaSettings
 from ssgovern.capabilities.eureka.views import Views
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 
 @asynccontextmanager

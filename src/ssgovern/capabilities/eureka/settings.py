@@ -6,7 +6,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ssgovern.node.config.keys import ProtocolSection
+from ssgovern.server.node.config.keys import ProtocolSection
 
 
 class EurekaSettings(ProtocolSection):

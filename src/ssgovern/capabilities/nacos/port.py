@@ -15,7 +15,7 @@ from ssgovern.capabilities.nacos.service_settings import service_of
 from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET, NacosSettings
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.model import ServiceKey
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.wire.pb import applied_pb2
 
 

@@ -6,7 +6,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ssgovern.node.config.keys import ProtocolSection
+from ssgovern.server.node.config.keys import ProtocolSection
 
 GRPC_PORT_OFFSET = 1000
 """Clients find the gRPC port by adding this offset to the HTTP port."""

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import UnavailableError
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.fitness import Dismissals
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.shares import Shares

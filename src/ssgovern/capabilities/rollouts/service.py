@@ -27,9 +27,9 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import topic_of
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.registry import RegistryService

@@ -11,7 +11,7 @@ from ssgovern.capabilities.seata.connection import SeataConnection, SeataServer
 from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.ids import TRANSACTIONS
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 
 @asynccontextmanager

@@ -12,8 +12,8 @@ from ssgovern.capabilities.transactions.ids import DEFAULT_DOMAIN
 from ssgovern.errors import SsGovernError
 from ssgovern.model import check_name
 from ssgovern.model.hosts import address_in, is_any, parse_address, port_in
-from ssgovern.node.config import values
-from ssgovern.node.config.keys import Allowed, ProtocolSection
+from ssgovern.server.node.config import values
+from ssgovern.server.node.config.keys import Allowed, ProtocolSection
 
 
 def _name(name: str) -> str:

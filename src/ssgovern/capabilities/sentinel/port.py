@@ -28,7 +28,7 @@ from ssgovern.capabilities.sentinel.settings import SentinelSettings
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.hosts import Address, address_in, folded
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 _ACCEPTED = Response(200, b'{"success":true,"code":0,"msg":"success"}', JSON)
 _BODY_BYTES_MAX = 8 << 10

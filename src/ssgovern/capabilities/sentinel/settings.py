@@ -7,8 +7,8 @@ from typing import Annotated
 from pydantic import AfterValidator, Field
 
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.node.config import values
-from ssgovern.node.config.keys import Allowed, ProtocolSection
+from ssgovern.server.node.config import values
+from ssgovern.server.node.config.keys import Allowed, ProtocolSection
 
 
 def _namespaces(text: str) -> str:

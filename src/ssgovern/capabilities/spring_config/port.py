@@ -10,7 +10,7 @@ from ssgovern.capabilities.spring_config.reading import EnvironmentReader
 from ssgovern.capabilities.spring_config.routes import SpringConfigRoutes
 from ssgovern.capabilities.spring_config.settings import SpringConfigSettings
 from ssgovern.capabilities.spring_config.watching import Watchers
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 
 @asynccontextmanager

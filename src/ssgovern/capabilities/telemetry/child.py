@@ -20,10 +20,10 @@ from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.config.topology import parse_address
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.config.topology import parse_address
+from ssgovern.server.node.lifecycle import RunContext
 
 log = logging.getLogger("ssgovern.telemetry")
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
     from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
     from ssgovern.capabilities.telemetry.queries import TelemetryQuery
-    from ssgovern.node.tls.ports import NodeTls
+    from ssgovern.server.node.tls.ports import NodeTls
 
 A = TypeVar("A", bound="TelemetryAnswer")
 

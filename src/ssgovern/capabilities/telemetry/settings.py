@@ -9,8 +9,8 @@ from pydantic import AfterValidator, Field
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_any, without_brackets
-from ssgovern.node.config import values
-from ssgovern.node.config.keys import Allowed, Section
+from ssgovern.server.node.config import values
+from ssgovern.server.node.config.keys import Allowed, Section
 
 
 def _hosts_or_nothing(text: str) -> str:

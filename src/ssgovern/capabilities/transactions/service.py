@@ -26,8 +26,8 @@ from ssgovern.capabilities.transactions.validation import check_size, short_reas
 from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ShardId
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb
 from ssgovern.wire.records import APPLY_VERSION_WITH_STEP_RESULTS

@@ -9,7 +9,7 @@ from functools import partial
 from ssgovern.capabilities.zookeeper import limits
 from ssgovern.capabilities.zookeeper.connection import ZooKeeperConnection, ZooKeeperServer
 from ssgovern.capabilities.zookeeper.settings import ZooKeeperSettings
-from ssgovern.node.lifecycle import RunContext
+from ssgovern.server.node.lifecycle import RunContext
 
 
 @asynccontextmanager

@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field, model_validator
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, check_name
-from ssgovern.node.config.keys import Allowed, ProtocolSection
+from ssgovern.server.node.config.keys import Allowed, ProtocolSection
 
 
 def _root(path: str) -> str:

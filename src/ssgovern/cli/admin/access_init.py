@@ -159,10 +159,10 @@ def _write_shared(directory: Path, token: str, admin_token_hash: str) -> tuple[P
 
 
 async def _write(data_dir: Path, user: str, password: str, *, recover: bool) -> str:
-    from ssgovern.node.access.first_users import with_admin
-    from ssgovern.node.access.store import load, save
-    from ssgovern.node.membership.identity import FILE, read
     from ssgovern.runtime.real import RealRuntime
+    from ssgovern.server.node.access.first_users import with_admin
+    from ssgovern.server.node.access.store import load, save
+    from ssgovern.server.node.membership.identity import FILE, read
 
     check_writable(data_dir)
     runtime = RealRuntime()

@@ -115,8 +115,8 @@ def join(
     **given: str | bool | None,
 ) -> int:
     """Start a node that joins a running cluster."""
-    from ssgovern.node.config.keys import numbered_name
-    from ssgovern.node.config.load import load_config
+    from ssgovern.server.node.config.keys import numbered_name
+    from ssgovern.server.node.config.load import load_config
 
     log_for(debug=debug)
     if write is not None and config_file is not None:

@@ -16,14 +16,14 @@ from ssgovern.cli.files.stopped import Stopped
 from ssgovern.cli.output import counted, print_json
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import NodeId
-from ssgovern.node.config.topology import parse_address
-from ssgovern.node.offline.raft_recovery import (
+from ssgovern.server.node.config.topology import parse_address
+from ssgovern.server.node.offline.raft_recovery import (
     CandidateState,
     Recovery,
     inspect_candidate,
     recover_alone,
 )
-from ssgovern.node.offline.repair import Repaired, forget_votes
+from ssgovern.server.node.offline.repair import Repaired, forget_votes
 
 _ANSWER_S = 2.0
 

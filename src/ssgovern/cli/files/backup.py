@@ -34,13 +34,18 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import SHARDS, NodeId
-from ssgovern.node.config.processes import directory_of, find_directories
-from ssgovern.node.offline.backup import finish, longest_of, read_directory, write_states
-from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access, write_access
-from ssgovern.node.offline.backup_settings import as_flags, settings_in, settings_of
-from ssgovern.node.offline.restore import restore_backup
-from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.runtime.container import check_writable
+from ssgovern.server.node.config.processes import directory_of, find_directories
+from ssgovern.server.node.offline.backup import finish, longest_of, read_directory, write_states
+from ssgovern.server.node.offline.backup_access import (
+    AccessFound,
+    latest_of,
+    read_access,
+    write_access,
+)
+from ssgovern.server.node.offline.backup_settings import as_flags, settings_in, settings_of
+from ssgovern.server.node.offline.restore import restore_backup
+from ssgovern.server.node.shards.recovery import StartProgress
 from ssgovern.wire.pb import health_pb2
 
 _SHARD_TIMEOUT_S = 60.0

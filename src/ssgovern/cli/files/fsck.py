@@ -12,10 +12,10 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.files.stopped import ProgressLine, Stopped
 from ssgovern.cli.output import print_json, toned
 from ssgovern.core.storage.salvage import Salvage
-from ssgovern.node.config.processes import directory_of, find_directories
-from ssgovern.node.offline.fsck import Finding, Report, check
-from ssgovern.node.offline.repair import Repaired, finish_repair, repair
-from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.server.node.config.processes import directory_of, find_directories
+from ssgovern.server.node.offline.fsck import Finding, Report, check
+from ssgovern.server.node.offline.repair import Repaired, finish_repair, repair
+from ssgovern.server.node.shards.recovery import StartProgress
 
 _HELP = """\b
 Examples:

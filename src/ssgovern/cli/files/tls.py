@@ -13,7 +13,7 @@ import click
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import Cell, print_facts, print_json
 from ssgovern.errors import ConfigError, InvalidArgumentError
-from ssgovern.node.tls.certificates import (
+from ssgovern.server.node.tls.certificates import (
     CA_DAYS,
     LEAF_DAYS,
     CertificateFields,

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.errors import ConfigError, SsGovernError
-from ssgovern.node.config.keys import ServerConfig, config_keys, with_all_sections
+from ssgovern.server.node.config.keys import ServerConfig, config_keys, with_all_sections
 
 
 class NodeFailed(NamedTuple):
@@ -39,8 +39,8 @@ def values_of(config: ServerConfig) -> dict[str, Any]:
 
 def main(supervisor: Connection[Any, Any]) -> int:
     """Run a node with the configuration from the supervisor; report its progress and outcome."""
-    from ssgovern.node.logs import set_up_logs
-    from ssgovern.node.server import run
+    from ssgovern.server.node.logs import set_up_logs
+    from ssgovern.server.node.server import run
 
     def report(message: object) -> None:
         # If the supervisor is gone, this node is already stopping, so the error can be ignored.

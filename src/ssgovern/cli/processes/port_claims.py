@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from ssgovern.errors import ConfigError
-from ssgovern.node.config.keys import ServerConfig
+from ssgovern.server.node.config.keys import ServerConfig
 
 log = logging.getLogger("ssgovern.supervisor")
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from ssgovern.cli.new_secret import new_secret
 from ssgovern.core.storage.files import create_durably
 from ssgovern.errors import ConfigError
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.membership.cluster_secrets import read_file
 from ssgovern.runtime.real import RealDisk
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.membership.cluster_secrets import read_file
 
 FILE = "cluster.secret"
 

@@ -22,10 +22,10 @@ from typing import Any
 from ssgovern.cli.exits import EXIT_INTERRUPTED, EXIT_OK
 from ssgovern.cli.processes import child
 from ssgovern.errors import ConfigError
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.config.processes import LEFT
-from ssgovern.node.node import NodeReady
-from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.config.processes import LEFT
+from ssgovern.server.node.node import NodeReady
+from ssgovern.server.node.shards.recovery import StartProgress
 
 log = logging.getLogger("ssgovern.supervisor")
 

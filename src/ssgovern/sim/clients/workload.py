@@ -19,8 +19,8 @@ from ssgovern.client.registering.registration import Registration
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance, ServiceKey
-from ssgovern.node.node import Node
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.node import Node
 from ssgovern.sim.judges.claims import Claims
 from ssgovern.sim.judges.delivery import check_delivered
 from ssgovern.sim.judges.followers import (

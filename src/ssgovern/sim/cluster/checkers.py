@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from ssgovern import limits
 from ssgovern.core.registry.sessions import ServerSession, shards_of
 from ssgovern.model import LogPosition, ServiceKey, ShardId
-from ssgovern.node.node import Node
+from ssgovern.server.node.node import Node
 from ssgovern.sim.judges.claims import Claims, difference
 from ssgovern.sim.judges.ledger import LedgerEntry, ShardLedger
 from ssgovern.sim.judges.sessions import SessionsJudge
@@ -30,7 +30,7 @@ from ssgovern.wire.records import Record, encode_record
 
 if TYPE_CHECKING:
     from ssgovern.core.registry.state import ShardState
-    from ssgovern.node.membership.metadata import Metadata
+    from ssgovern.server.node.membership.metadata import Metadata
     from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan
     from ssgovern.sim.world.process import Process
     from ssgovern.sim.world.world import World

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from ssgovern.core.controller.rows import NOBODY, PlacementRow
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SessionId, ShardId, shard_of
-from ssgovern.node.offline.repair import METADATA
+from ssgovern.server.node.offline.repair import METADATA
 from ssgovern.sim.clients.recorder import RECORDED
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch

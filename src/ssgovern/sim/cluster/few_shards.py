@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from ssgovern.model import slots
-from ssgovern.node.membership.metadata import Metadata
+from ssgovern.server.node.membership.metadata import Metadata
 
 
 def _derived(shards: int) -> Mapping[str, int]:

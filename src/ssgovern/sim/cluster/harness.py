@@ -19,8 +19,8 @@ from dataclasses import replace
 
 from ssgovern.errors import DiskFullError, StorageFailedError
 from ssgovern.model import shard_of
-from ssgovern.node.node import Node
 from ssgovern.runtime import Disk
+from ssgovern.server.node.node import Node
 from ssgovern.sim.clients.kinds import clients
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.recorder import RECORDED, Recorder

@@ -43,10 +43,10 @@ from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, ShardId
-from ssgovern.node.membership.member_driver import MemberDriver, _Target
-from ssgovern.node.shards.host import ShardHost
-from ssgovern.node.shards.hosted import HostedShard
-from ssgovern.node.shards.replica_driver import ReplicaDriver, _RunsWork
+from ssgovern.server.node.membership.member_driver import MemberDriver, _Target
+from ssgovern.server.node.shards.host import ShardHost
+from ssgovern.server.node.shards.hosted import HostedShard
+from ssgovern.server.node.shards.replica_driver import ReplicaDriver, _RunsWork
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
 from ssgovern.transport.links import PeerLinks

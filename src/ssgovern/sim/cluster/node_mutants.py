@@ -18,8 +18,8 @@ from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
-from ssgovern.node.node import Node
-from ssgovern.node.shards import snapshot_driver
+from ssgovern.server.node.node import Node
+from ssgovern.server.node.shards import snapshot_driver
 from ssgovern.service import validation
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import PushReceiver

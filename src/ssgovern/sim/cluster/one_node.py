@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 
 from ssgovern.model import SHARDS, NodeId
-from ssgovern.node.config.keys import (
+from ssgovern.server.node.config.keys import (
     ListenConfig,
     NodeConfig,
     ProtectionConfig,

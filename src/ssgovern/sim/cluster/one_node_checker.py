@@ -12,8 +12,8 @@ from __future__ import annotations
 from ssgovern import limits
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import ShardId
-from ssgovern.node.node import Node
-from ssgovern.node.shards.log_driver import LogBatch, LogDriver
+from ssgovern.server.node.node import Node
+from ssgovern.server.node.shards.log_driver import LogBatch, LogDriver
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import ClusterScenario
 from ssgovern.sim.judges.ledger import LedgerEntry

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.model import SHARDS, NodeId
-from ssgovern.node.config.keys import (
+from ssgovern.server.node.config.keys import (
     ClusterConfig,
     ListenConfig,
     NodeConfig,

@@ -11,7 +11,7 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import SessionId
-from ssgovern.node.membership.metadata import Metadata
+from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.service.registry import RegistryService
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.taps import Taps

@@ -23,7 +23,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId
-from ssgovern.node.membership.metadata import Metadata
+from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.world import World
 

@@ -29,9 +29,9 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId
-from ssgovern.node.candidate.raft_codec import decode_messages
-from ssgovern.node.candidate.raft_driver import RaftDriver
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.candidate.raft_codec import decode_messages
+from ssgovern.server.node.candidate.raft_driver import RaftDriver
 from ssgovern.sim.control.candidates_judge import AppliedState, CandidatesJudge
 from ssgovern.sim.control.candidates_mutants import HONEST, MUTANTS, CandidateMutant
 from ssgovern.sim.control.candidates_nemesis import CandidatesNemesis, Request

@@ -21,7 +21,7 @@ from ssgovern.core.controller.log import MetadataEntry
 from ssgovern.core.raft import HardState, Message
 from ssgovern.core.raft.messages import AppendAnswer, Vote, VoteAnswer
 from ssgovern.model import NodeId
-from ssgovern.node.candidate.raft_storage import Recovered
+from ssgovern.server.node.candidate.raft_storage import Recovered
 
 _STATE: Final = struct.Struct(">QI")
 _PADDING: Final = 700

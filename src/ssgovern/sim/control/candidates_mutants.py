@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from ssgovern.core.raft import HardState, Raft, Ready
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.errors import DiskFullError
-from ssgovern.node.candidate.raft_driver import RaftDriver
-from ssgovern.node.candidate.raft_storage import RaftStorage
+from ssgovern.server.node.candidate.raft_driver import RaftDriver
+from ssgovern.server.node.candidate.raft_storage import RaftStorage
 
 
 class CandidateMutant(NamedTuple):

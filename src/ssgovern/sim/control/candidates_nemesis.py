@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from ssgovern.model import NodeId
-from ssgovern.node.candidate.raft_driver import RaftDriver
+from ssgovern.server.node.candidate.raft_driver import RaftDriver
 from ssgovern.sim.world.disk import UNLIMITED
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.world import World

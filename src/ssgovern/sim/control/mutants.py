@@ -10,8 +10,8 @@ from typing import Final
 
 from ssgovern import limits
 from ssgovern.model import NodeId
-from ssgovern.node.candidate.controller_driver import ControllerDriver
-from ssgovern.node.membership.member_driver import MemberDriver
+from ssgovern.server.node.candidate.controller_driver import ControllerDriver
+from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.sim.control.nodes import ControlNode
 
 

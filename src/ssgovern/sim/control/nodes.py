@@ -23,11 +23,11 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.node.candidate.controller_driver import ControllerDriver
-from ssgovern.node.candidate.founding import Claim
-from ssgovern.node.membership.member_driver import MemberDriver
-from ssgovern.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.candidate.controller_driver import ControllerDriver
+from ssgovern.server.node.candidate.founding import Claim
+from ssgovern.server.node.membership.member_driver import MemberDriver
+from ssgovern.server.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.sim.control.agreement import Agreement, CandidateLog
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime

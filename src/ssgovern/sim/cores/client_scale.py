@@ -24,8 +24,8 @@ from ssgovern.client.connecting.spread import Spread
 from ssgovern.core.controller.codec import encode_snapshot
 from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.model import NodeId, ShardId, shard_of
-from ssgovern.node.config.keys import SessionConfig
-from ssgovern.node.membership.metadata import Metadata
+from ssgovern.server.node.config.keys import SessionConfig
+from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.sim.cores.controller_scale import TameCluster
 
 FOLLOWED = 10

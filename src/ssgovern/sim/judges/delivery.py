@@ -14,7 +14,7 @@ from ssgovern.client.following.subscription import PrefixSubscription, Subscript
 from ssgovern.client.operating.delivery import queried_nodes
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.client.registry import Registry
-from ssgovern.node.node import Node
+from ssgovern.server.node.node import Node
 from ssgovern.sim.judges.claims import Claims
 from ssgovern.sim.judges.followers import SubscriptionJudge
 from ssgovern.sim.world.runtime import SimRuntime

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ssgovern.core.registry.sessions import ServerSession, SessionTable
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.node import SESSION_TICK_MS
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.node import SESSION_TICK_MS
 from ssgovern.sim.world.process import Process
 
 # The node may underestimate a pause by up to two ticks.

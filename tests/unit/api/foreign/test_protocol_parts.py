@@ -34,10 +34,10 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
-from ssgovern.node import protocols
-from ssgovern.node.config.load import load_config
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.server.node import protocols
+from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2, native_pb2
 

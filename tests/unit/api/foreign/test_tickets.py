@@ -17,8 +17,8 @@ from ssgovern.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import ConfigError, UnauthenticatedError
-from ssgovern.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.service.access import Access
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 

@@ -18,7 +18,7 @@ from ssgovern.core.registry.health import full_checks
 from ssgovern.core.replication.primary import NO_WAITER
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.load import load_config
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2

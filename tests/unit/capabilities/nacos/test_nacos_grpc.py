@@ -35,8 +35,8 @@ from ssgovern.capabilities.nacos.grpc.session import NacosSession
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.errors import DeadlineExceededError
-from ssgovern.node.config.load import load_config
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb.peer_pb2 import PortLoad
 
 

@@ -25,7 +25,7 @@ from ssgovern.capabilities.seata.wire import BranchStatus, Code, FrameKind, Stat
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import ConfigError, UnavailableError
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 VERSIONS = ("1.4.2", "1.6.1", "1.8.0", "2.6.0", "unknown")

@@ -16,7 +16,7 @@ from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import NotFoundError, UnavailableError
-from ssgovern.node.config.load import load_config
+from ssgovern.server.node.config.load import load_config
 
 PORT = "spring-config"
 

@@ -36,9 +36,9 @@ from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import visible_in
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, OverloadedError, SsGovernError
 from ssgovern.model import Reach, ServiceKey
-from ssgovern.node.config.load import load_config
-from ssgovern.node.config.processes import ProcessDirectories, plan
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.config.processes import ProcessDirectories, plan
 
 NS = NOW_MS * 10**6
 JSON_SPAN = {

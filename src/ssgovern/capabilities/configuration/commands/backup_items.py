@@ -14,8 +14,8 @@ from ssgovern.core.storage.backup import Backup
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import split_group
-from ssgovern.node.offline.restore import state_of
 from ssgovern.runtime.real import RealDisk
+from ssgovern.server.node.offline.restore import state_of
 from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
 
 

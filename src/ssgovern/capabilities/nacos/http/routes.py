@@ -40,8 +40,8 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
-from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.config.topology import Address, parse_address
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.config.topology import Address, parse_address
 
 _TICKET_S = tickets.LIFE_MS // 1000
 _OPEN_TICKET_S = 60

@@ -29,8 +29,8 @@ from ssgovern.health.checklist import DISK_FREE_BYTES_LOW
 from ssgovern.health.findings import Finding, found, named
 from ssgovern.health.restores import check_restores
 from ssgovern.health.tokens import check_tokens
-from ssgovern.node.lifecycle import RunContext
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.lifecycle import RunContext
 
 log = logging.getLogger("ssgovern.alarms")
 

@@ -21,12 +21,12 @@ from ssgovern.client.registry import connect
 from ssgovern.errors import SsGovernError
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any
-from ssgovern.node.config.keys import ServerConfig, with_all_sections
-from ssgovern.node.config.topology import parse_address
-from ssgovern.node.logs import set_up_logs
-from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime.process import allow_connections, loop_factory
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.node.config.keys import ServerConfig, with_all_sections
+from ssgovern.server.node.config.topology import parse_address
+from ssgovern.server.node.logs import set_up_logs
+from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.service.node_tokens import NodeTokens
 
 log = logging.getLogger("ssgovern.telemetry")

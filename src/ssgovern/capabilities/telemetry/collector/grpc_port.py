@@ -37,7 +37,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.node.tls.ports import NodeTls
+from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.tls import TlsListener

@@ -42,11 +42,11 @@ from ssgovern.errors import (
 )
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
-from ssgovern.node.tls.ports import NodeTls
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.container import check_writable, memory_bytes_max
 from ssgovern.runtime.process import resident_bytes
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.version import __version__
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress

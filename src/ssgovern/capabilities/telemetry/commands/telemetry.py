@@ -22,7 +22,7 @@ from ssgovern.runtime.container import describe_probe
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.telemetry.answers import CollectorState
-    from ssgovern.node.config.keys import ServerConfig
+    from ssgovern.server.node.config.keys import ServerConfig
 
 _HELP = """\b
 Examples:
@@ -114,9 +114,9 @@ def telemetry(
             raise click.UsageError(f"put the options after `{command}`")
         return EXIT_OK
     from ssgovern.capabilities.telemetry.child import NOT_INSTALLED, is_installed
-    from ssgovern.node.config.load import load_config
-    from ssgovern.node.logs import set_up_logs
     from ssgovern.runtime.process import allow_connections, loop_factory
+    from ssgovern.server.node.config.load import load_config
+    from ssgovern.server.node.logs import set_up_logs
 
     if not is_installed():
         raise ConfigError(NOT_INSTALLED)
@@ -137,9 +137,9 @@ async def _collect(
     from ssgovern.cli.interrupt import stop_requested
     from ssgovern.client.connecting.credentials import read_token
     from ssgovern.client.registry import connect
-    from ssgovern.node.tls.ports import NodeTls
     from ssgovern.runtime.real import RealRuntime
     from ssgovern.runtime.tasks import cancelled
+    from ssgovern.server.node.tls.ports import NodeTls
 
     runtime, settings = RealRuntime(), config.section("telemetry")
     settings = settings.model_copy(

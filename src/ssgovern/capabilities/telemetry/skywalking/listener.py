@@ -11,7 +11,7 @@ import grpc
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.model import instance_id
-from ssgovern.node.tls.ports import NodeTls
+from ssgovern.server.node.tls.ports import NodeTls
 
 _OPTIONS = (
     # Fail if the port is taken. By default, gRPC would share it with another collector.

@@ -30,7 +30,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
-from ssgovern.node.tls.ports import NodeTls
+from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import skywalking_pb2 as pb
 

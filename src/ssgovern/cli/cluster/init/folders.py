@@ -28,9 +28,9 @@ from ssgovern.core.controller.access import (
     User,
 )
 from ssgovern.model.hosts import Address, is_loopback
-from ssgovern.node.access.passwords import hash_now
-from ssgovern.node.access.store import content_of
-from ssgovern.node.tls.certificates import CertifiedKey, issue, make_ca
+from ssgovern.server.node.access.passwords import hash_now
+from ssgovern.server.node.access.store import content_of
+from ssgovern.server.node.tls.certificates import CertifiedKey, issue, make_ca
 from ssgovern.service.access import new_token, token_hash
 
 Folder = dict[str, bytes]

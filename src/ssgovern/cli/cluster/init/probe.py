@@ -58,15 +58,15 @@ def probe(
 
 
 def _written_folders(file: Path) -> list[str]:
-    from ssgovern.node.config.load import load_config
-    from ssgovern.node.health.redaction import settings_of
+    from ssgovern.server.node.config.load import load_config
+    from ssgovern.server.node.health.redaction import settings_of
 
     settings = settings_of(load_config(file, {}, {}))
     return [path for key, path in settings.items() if key.endswith(("_dir", ".dir")) and path]
 
 
 def _state_of_node(file: Path) -> str:
-    from ssgovern.node.config.load import load_config
+    from ssgovern.server.node.config.load import load_config
 
     config = load_config(file, {}, {})
     # A node listens only after it has read its data.

@@ -12,7 +12,7 @@ from ssgovern.capabilities.telemetry.alarms import bodies, gathering
 from ssgovern.capabilities.telemetry.alarms.ledger import Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.child import console_url
-from ssgovern.node.config.keys import with_all_sections
+from ssgovern.server.node.config.keys import with_all_sections
 
 
 def test_a_posted_notice_is_listed_once_while_it_is_recent() -> None:

@@ -34,7 +34,7 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
     read_settings,
 )
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.node.config.load import _CLIENT_VARIABLES
+from ssgovern.server.node.config.load import _CLIENT_VARIABLES
 
 NAMES = [each.name for each in fields(ReportSettings)]
 

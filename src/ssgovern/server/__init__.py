@@ -1,0 +1,1 @@
+"""The node: the program that `ss-govern server` runs."""

@@ -1,0 +1,136 @@
+"""Handles operators' changes to users, tokens and roles, one at a time in arrival order.
+
+No secret is forwarded or stored: passwords are hashed here, and tokens are generated here and
+returned to the caller only once. `decide` commits the change, through the controller or locally on
+a single node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, Protocol
+
+from ssgovern import limits
+from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
+from ssgovern.runtime import Runtime
+from ssgovern.server.node.access.passwords import Passwords
+from ssgovern.service.access import TOKEN_PREFIX, Access, new_token
+from ssgovern.service.access_audit import AuditedChange, audited
+from ssgovern.wire.codec import error_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+Decide = Callable[[native_pb2.AccessRequest], Awaitable[str]]
+"""Validates and commits a change; returns a description of it."""
+
+
+class Requester(Protocol):
+    """The connection that receives the response."""
+
+    in_flight: int
+
+    def reply(self, type_: int, request_id: int, body: bytes) -> None: ...
+
+    def reply_error(self, type_: int, request_id: int, error: native_pb2.Error) -> None: ...
+
+    def flush(self) -> None: ...
+
+
+OnDone = Callable[[Requester, AuditedChange, SsGovernError | None], None]
+"""Called after each request with its connection, its change and its error, if any."""
+
+
+class _Waiting(NamedTuple):
+    requester: Requester
+    request_id: int
+    request: native_pb2.AccessRequest
+
+
+class AccessCommands:
+    """The queue of access changes. Run `run` as a task to process it."""
+
+    def __init__(self, access: Access, decide: Decide, runtime: Runtime, on_done: OnDone) -> None:
+        self._access = access
+        self._decide = decide
+        self._on_done = on_done
+        self._runtime = runtime
+        self.passwords = Passwords()
+        self._waiting: deque[_Waiting] = deque()
+        self._woken = asyncio.Event()
+        self._lock = asyncio.Lock()
+
+    def administer(
+        self, requester: Requester, request_id: int, request: native_pb2.AccessRequest
+    ) -> None:
+        """Queue a request; the response is sent later. Raises OverloadedError."""
+        if len(self._waiting) >= limits.ACCESS_COMMANDS_MAX:
+            raise OverloadedError(
+                "too many access changes are queued", limit=limits.ACCESS_COMMANDS_MAX
+            )
+        if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
+            # The caller gave the whole token. Keep only its id, so that its secret appears in
+            # neither the response nor the audit log.
+            request.revoke_token = request.revoke_token.split("_")[1]
+        self._waiting.append(_Waiting(requester, request_id, request))
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Process queued requests until cancelled."""
+        while True:
+            await self._woken.wait()
+            self._woken.clear()
+            while self._waiting:
+                await self._answer(self._waiting.popleft())
+
+    async def _answer(self, waiting: _Waiting) -> None:
+        requester, request_id, request = waiting
+        change = audited(request, self._access.state)
+        try:
+            response = await self.ask(request)
+        except SsGovernError as error:
+            self._on_done(requester, change, error)
+            requester.reply_error(MessageType.ACCESS, request_id, error_to_wire(error))
+        else:
+            target = change.target or response.sentence
+            self._on_done(requester, change._replace(target=target), None)
+            requester.reply(MessageType.ACCESS, request_id, response.SerializeToString())
+        finally:
+            requester.in_flight -= 1
+        requester.flush()
+
+    async def ask(self, request: native_pb2.AccessRequest) -> native_pb2.AccessResponse:
+        """Commit a change. A new token's text is returned only in this response.
+
+        Raises SsGovernError if the change is invalid or cannot be committed.
+        """
+        wanted = native_pb2.AccessRequest()
+        wanted.CopyFrom(request)
+        wanted.time_ms = self._runtime.wall_ms()
+        text = ""
+        kind = wanted.WhichOneof("command")
+        if kind in (None, "question"):
+            raise InvalidArgumentError("unknown command", field="command")
+        if kind == "user":
+            await self._hash(wanted.user)
+        elif kind == "token":
+            made = new_token(self._runtime.random_bytes)
+            text = made.text
+            wanted.token.id, wanted.token.hash = made.id, made.hash
+            wanted.token.created_at_ms = wanted.time_ms
+            wanted.token.revoked = False
+        return native_pb2.AccessResponse(sentence=await self.commit(wanted), token=text)
+
+    async def commit(self, request: native_pb2.AccessRequest) -> str:
+        """Commit a change that this node has made itself, hashes included; return its summary."""
+        async with self._lock:
+            return await self._decide(request)
+
+    async def _hash(self, user: native_pb2.AccessUserChange) -> None:
+        if user.HasField("password_hash"):
+            raise InvalidArgumentError("send the password, not a hash", field="password_hash")
+        if user.HasField("password"):
+            hashed = await self.passwords.hash(user.password) if user.password else ""
+            user.ClearField("password")
+            user.password_hash = hashed

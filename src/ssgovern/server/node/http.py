@@ -1,0 +1,227 @@
+"""Assembles a node's HTTP port: backend, metrics and listener.
+
+It needs the HTTP and metrics libraries, so it is imported only if an HTTP port is configured, and
+never in the simulator. Invariant: the port opens before recovery and closes last, so health checks
+always get a response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ssgovern.api.cluster_client import ClusterClient
+from ssgovern.api.http.console.connecting import NodePorts
+from ssgovern.api.http.console.console import Console
+from ssgovern.api.http.port.app import HttpApp
+from ssgovern.api.http.port.auth import Gate
+from ssgovern.api.http.port.proxies import ProxySettings
+from ssgovern.api.http.port.server import Bounds, HttpServer
+from ssgovern.capability import with_component
+from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
+from ssgovern.health.findings import Health
+from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.model.hosts import folded
+from ssgovern.runtime import Runtime
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.config.topology import is_loopback, parse_address
+from ssgovern.server.node.metrics.cluster import ClusterMetrics
+from ssgovern.server.node.metrics.node import (
+    Families,
+    Metrics,
+    NodeMetrics,
+    Part,
+    ProcessMetrics,
+    counter,
+    gauge,
+)
+from ssgovern.server.node.metrics.shards import ShardMetrics
+from ssgovern.server.node.metrics.tls import TlsMetrics
+from ssgovern.server.node.node import Node
+from ssgovern.service.fitness import Fitness
+from ssgovern.service.push import PushService
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.pb import native_pb2
+
+
+class HttpPort:
+    """A node's HTTP server and its cluster client. Call `stop` once."""
+
+    def __init__(self, front: HttpApp, server: HttpServer, cluster_client: ClusterClient) -> None:
+        self._front = front
+        self._server = server
+        self._cluster_client = cluster_client
+
+    async def stop(self) -> None:
+        """Finish requests in progress, then close everything."""
+        self._front.stop()
+        await self._server.stop(self._cluster_client.close)
+
+
+async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPort:
+    """Open the port. Raises ConfigError if the address cannot be bound."""
+    config = whole.http
+    cluster_client = node.cluster_client
+    backend = NodeBackend(node, cluster_client, runtime)
+    reached = not all(map(is_loopback, config.hosts))
+    outside = ProxySettings(config.public_url, config.trusted_proxies)
+    gate = Gate(
+        node.access,
+        node.access_commands.passwords,
+        runtime.wall_ms,
+        runtime.random_bytes,
+        secure=node.tls is not None or outside.is_secure,
+        audit=node.audit,
+    )
+    if whole.sso.issuer:
+        # Imported here, because its libraries add to the start of every other node.
+        from ssgovern.server.node.access.sign_on import offer_sign_on
+
+        offer_sign_on(gate, whole, node.access_commands, runtime)
+    console = Console(backend, runtime.wall_ms, gate, outside, _ports(whole))
+    hosts = _names(whole) if whole.listen.insecure or not reached else None
+    front = HttpApp(backend, hosts, console, gate, outside, reached=reached)
+    server = HttpServer(
+        front,
+        runtime.wall_ms,
+        Bounds(connections_max=connections_max(whole, node.descriptors.most)),
+        node.descriptors,
+        outside,
+        front.body_bytes_max,
+    )
+    tls = node.tls
+    parts: list[Part] = [NodeMetrics(node), lambda: _of_http(front, server)]
+    parts.append(ClusterMetrics(node))
+    if tls is not None:
+        parts.append(TlsMetrics(tls))
+    parts.append(ShardMetrics(node))
+    parts.append(lambda: _of_capabilities(node))
+    parts.append(lambda: _of_protocols(node))
+    parts.append(ProcessMetrics(runtime.wall_ms() / 1000.0, node.resident_bytes))
+    backend.show(Metrics(*parts))
+    node.process_sources.metrics = lambda: backend.metrics("")[0].decode()
+    try:
+        await server.start(config.host, config.port, None if tls is None else tls.listener)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot listen on {config.host}:{config.port} for HTTP: {error.strerror or error}; "
+            "name another address with --http-host, --http-port, or --http-port 0 for none"
+        ) from error
+    return HttpPort(front, server, cluster_client)
+
+
+def _ports(config: ServerConfig) -> NodePorts:
+    sections = {name: (each.hosts, each.port) for name, each in config.protocols.items()}
+    sections["native"] = config.listen.hosts, config.listen.port
+    sections["http"] = config.http.hosts, config.http.port
+    return NodePorts(
+        {
+            name: (next((e for e in hosts if not is_loopback(e)), hosts[0]), port)
+            for name, (hosts, port) in sections.items()
+        },
+        parse_address(config.advertised(config.listen.port or 1)).host,
+        bool(config.tls.cert),
+        getattr(config.protocols.get("nacos"), "namespace", DEFAULT_NAMESPACE),
+    )
+
+
+def _names(config: ServerConfig) -> tuple[str, ...]:
+    """Return this node's host names and addresses from the configuration."""
+    advertised = parse_address(config.advertised(config.listen.port or 1)).host
+    return tuple(map(folded, (*config.http.hosts, *config.listen.hosts, advertised)))
+
+
+def connections_max(config: ServerConfig, descriptors: int) -> int:
+    """Return the configured connection limit, but at most half the file descriptor limit.
+
+    Idle HTTP connections must not starve native clients of descriptors.
+    """
+    most = config.limits.connections_max
+    return min(most, descriptors // 2) if descriptors else most
+
+
+def _of_capabilities(node: Node) -> Families:
+    if node.listening:
+        for capability, families in with_component(lambda each: each.metrics):
+            yield from families(node.server.services[capability.name])
+
+
+def _of_protocols(node: Node) -> Families:
+    if not node.protocol_responses:
+        return
+    family = counter("protocol_requests", "Requests in the protocols of other registries", 0)
+    family.samples.clear()
+    for protocol, responses in node.protocol_responses.items():
+        for outcome, count in responses.items():
+            labels = {"protocol": protocol, "outcome": outcome}
+            family.add_sample("ssgovern_protocol_requests_total", labels, count)
+    yield family
+
+
+def _of_http(front: HttpApp, server: HttpServer) -> Families:
+    family = counter("http_requests", "Requests answered, by the class of their status", 0)
+    family.samples.clear()
+    for first, count in front.answers.items():
+        family.add_sample("ssgovern_http_requests_total", {"status": f"{first}xx"}, count)
+    yield family
+    yield gauge("http_connections", "HTTP connections", len(server))
+    yield counter("http_refused", "HTTP connections ended because of a limit", server.refused)
+
+
+class NodeBackend:
+    """Adapts a node to the HTTP API's `api.http.backend.Backend` interface."""
+
+    def __init__(self, node: Node, cluster_client: ClusterClient, runtime: Runtime) -> None:
+        self._node = node
+        self.cluster_client = cluster_client
+        self.gateway = cluster_client
+        """The name that older packages use."""
+        self.runtime = runtime
+        self._metrics = Metrics()
+
+    def show(self, metrics: Metrics) -> None:
+        """Set the metrics to serve."""
+        self._metrics = metrics
+
+    @property
+    def registry(self) -> RegistryService:
+        return self._serving().registry
+
+    @property
+    def push(self) -> PushService:
+        return self._serving().push
+
+    @property
+    def services(self) -> Mapping[str, Any]:
+        return self._serving().server.services
+
+    def _serving(self) -> Node:
+        node = self._node
+        if node.is_stopping:
+            raise ShuttingDownError("this node is stopping")
+        if not node.listening:
+            raise UnavailableError("this node is starting")
+        return node
+
+    @property
+    def fitness(self) -> Fitness:
+        return self._node.fitness
+
+    def not_ready(self) -> str:
+        return self._node.not_ready()
+
+    def status(self, lately_ms: int = 0) -> native_pb2.StatusResponse:
+        return self._serving().status(native_pb2.StatusRequest(lately_ms=lately_ms))
+
+    def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
+        request = native_pb2.ClusterStatusRequest(shards=shards)
+        return self._serving().membership.cluster_status(request)
+
+    async def health(
+        self, *, is_admin: bool, age_s_max: float = 0.5, wait_s: float | None = None
+    ) -> Health:
+        monitor = self._serving().health
+        return await monitor.health(is_admin=is_admin, age_s_max=age_s_max, wait_s=wait_s)
+
+    def metrics(self, accept: str) -> tuple[bytes, str]:
+        return self._metrics.render(accept)

@@ -1,0 +1,183 @@
+"""Builds the context in which each enabled protocol of another registry opens its port.
+
+This module needs the HTTP libraries, so it is imported only if there is such a port. Invariant: the
+ports are open only while the node serves, so that at other times clients move on to the next node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Callers
+from ssgovern.api.foreign.context import PortTls, ProtocolContext
+from ssgovern.api.foreign.instance_writer import InstanceWriter
+from ssgovern.api.foreign.tickets import Tickets
+from ssgovern.api.foreign.topic_cache import (
+    ItemCache,
+    ItemCopy,
+    ServiceCache,
+    ServiceCopy,
+    TopicCache,
+)
+from ssgovern.api.http.endpoints.leases import registrar_of
+from ssgovern.api.http.port.proxies import ProxySettings
+from ssgovern.client.operating.listing import list_services
+from ssgovern.errors import SsGovernError
+from ssgovern.model import ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.topics import split_group
+from ssgovern.runtime import Runtime
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.node.access.ticket_keys import TicketKeys
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.http import NodeBackend, connections_max
+from ssgovern.server.node.node import Node
+from ssgovern.transport.admission import Admission
+from ssgovern.transport.overload import Shortage
+from ssgovern.wire.pb import applied_pb2
+
+log = logging.getLogger("ssgovern.node")
+
+_FORMAT_OF_KEYS = 4
+"""The first format of a cluster in which every node verifies tickets with a key."""
+_ISSUED_OLDER_TICKETS = "nacos"
+"""The only port that gave out tickets in version 0.2, and so the only one that accepts them."""
+
+
+class _PortBackend(NodeBackend):
+    """A stopping node serves these ports until it has moved their clients away."""
+
+    def _serving(self) -> Node:
+        return self._node
+
+
+@asynccontextmanager
+async def serving(
+    node: Node, config: ServerConfig, runtime: Runtime
+) -> AsyncIterator[dict[str, ProtocolContext]]:
+    """Yield the context of each protocol, by name, and run what they share during the block."""
+    if config.is_clustered:
+        await _until_shards_answer(node)
+    most, own = config.limits.followed_max, _PortBackend(node, node.cluster_client, runtime)
+    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms, most, own)
+    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most, own)
+    keys = _ticket_keys(node, runtime)
+    await keys.refresh()
+    admission = Admission(node.overload)
+    admission.queue_delays.append(node.access_commands.passwords.delay_s)
+    async with TaskGroup() as tasks, AsyncExitStack() as running:
+
+        def start(work: Coroutine[None, None, None], name: str) -> None:
+            running.callback(tasks.create_task(work, name=name).cancel)
+
+        start(services.run(), "service-cache")
+        start(items.run(), "item-cache")
+        start(keys.run(), "ticket-keys")
+        start(admission.run(), "admission")
+        start(node.port_loads.run(), "port-loads")
+        contexts = {
+            name: _context(name, node, config, runtime, services, items, keys, admission, start)
+            for name in config.protocols
+        }
+        node.protocol_responses = {name: each.responses for name, each in contexts.items()}
+        node.push.applied.unconfirmed_ports = services.ports_of
+        node.push.applied.foreign_followers = partial(_followers, contexts.values())
+        yield contexts
+
+
+async def _until_shards_answer(node: Node) -> None:
+    """Wait a while until the node is ready and every primary answers.
+
+    Nacos's Python client stops listening for good if its first requests are held.
+    """
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + limits.FOREIGN_OPEN_WAIT_MS / 1000.0
+    while not node.is_stopping:
+        if not (obstacle := node.membership.not_ready()):
+            try:
+                await list_services(
+                    await node.cluster_client.session(), SYSTEM_NAMESPACE, "none", "", 1.0
+                )
+                return
+            except SsGovernError as error:
+                obstacle = error.message
+        if loop.time() >= until_s:
+            log.warning("opening the ports although the cluster does not answer: %s", obstacle)
+            return
+        await asyncio.sleep(0.1)
+
+
+def _followers(
+    contexts: Iterable[ProtocolContext], topic: ServiceKey
+) -> Iterator[applied_pb2.ServiceSubscriber]:
+    capability, group = split_group(topic.group)
+    for each in contexts:
+        if capability == ItemCopy.capability and each.item_followers is not None:
+            yield from each.item_followers(topic._replace(group=group))
+        elif not capability and each.service_subscribers is not None:
+            yield from each.service_subscribers(topic)
+
+
+def _ticket_keys(node: Node, runtime: Runtime) -> TicketKeys:
+    def has_older_nodes() -> bool | None:
+        if node.access.is_behind():
+            return None
+        return node.metadata.state.settings.format_version < _FORMAT_OF_KEYS
+
+    upgraded_at_ms = node.membership.identity.upgraded_at_ms or 0
+    return TicketKeys(
+        node.root, runtime, lambda: node.secrets.accepted, has_older_nodes, upgraded_at_ms
+    )
+
+
+def _context(
+    name: str,
+    node: Node,
+    config: ServerConfig,
+    runtime: Runtime,
+    services: ServiceCache,
+    items: ItemCache,
+    keys: TicketKeys,
+    admission: Admission,
+    start: Callable[[Coroutine[None, None, None], str], None],
+) -> ProtocolContext:
+    backend = _PortBackend(node, node.cluster_client, runtime)
+    roles = config.protocols[name].anonymous_roles
+    accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
+    tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)
+    tls = None
+    if (own := node.tls) is not None:
+        files = config.tls
+        is_mutual = files.client_auth == "required"
+        tls = PortTls(
+            own.listener, files.cert, files.key, files.ca, is_mutual, lambda: own.material.http2
+        )
+    on_busy = partial(node.overload.on_turned_away, f"the {name} port", Shortage.CPU)
+    return ProtocolContext(
+        name,
+        backend,
+        node.access,
+        node.audit,
+        Callers(
+            name, node.access, node.access_commands.passwords, tickets, runtime, roles, on_busy
+        ),
+        services.for_port(name),
+        items,
+        InstanceWriter(
+            name, registrar_of(backend), services, node.access, node.audit, node.port_loads.hold
+        ),
+        ProxySettings("", config.http.trusted_proxies),
+        connections_max(config, node.descriptors.most),
+        node.descriptors,
+        tls,
+        start,
+        admission,
+        node.port_loads,
+        shared_port=config.protocols[name].shared_port if node.is_supervised else 0,
+        is_first_process=not node.is_supervised or config.node.id < limits.PROCESS_ID_STEP,
+    )

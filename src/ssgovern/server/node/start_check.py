@@ -1,0 +1,144 @@
+"""Implements `ss-govern server --check`: finds faults that would keep a node from starting.
+
+It checks certificates, directories, the owner of the data, access control, and addresses.
+Invariants: nothing is created or changed; if a node is already running with this configuration, its
+use of the data directory and the ports is not reported as a fault.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from ssgovern.errors import ConfigError, SsGovernError
+from ssgovern.runtime.real import RealDisk, RealRuntime
+from ssgovern.server.node.access import store as access_store
+from ssgovern.server.node.access.first_users import check_app_user
+from ssgovern.server.node.access.setup import check_set_up, open_access
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.server.node.membership import identity
+from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets, check_strength
+from ssgovern.server.node.offline.markers import check_finished
+from ssgovern.transport.listening import listen
+
+_WRITABLE = os.R_OK | os.W_OK
+
+RUNS = "a node is running in this data directory: its ports were not tried"
+
+
+def check_start(config: ServerConfig) -> str:
+    """Check that the node could start; return a note for the operator, or "".
+
+    Raises ConfigError listing every fault that would prevent the start.
+    """
+    return asyncio.run(_check(config))
+
+
+async def _check(config: ServerConfig) -> str:
+    faults: list[str] = []
+    with _noted(faults):
+        _check_tls(config)
+    if config.log.style == "files":
+        with _noted(faults):
+            _check_directory("log.dir", Path(config.log.dir), "ss-govern.*")
+    runs = False
+    with _noted(faults):
+        _check_directory("data_dir", Path(config.data_dir), "**/*")
+        runs = await _check_data(config)
+    if not runs:
+        for section, host, port in (
+            ("listen", config.listen.host, config.listen.port),
+            ("http", config.http.host, config.http.port),
+            *((name, each.host, each.port) for name, each in config.protocols.items()),
+        ):
+            with _noted(faults):
+                await _check_address(section, host, port)
+    if faults:
+        lines = "".join(f"\n  {fault}" for fault in faults)
+        raise ConfigError(f"this node would not start:{lines}", faults=len(faults))
+    return RUNS if runs else ""
+
+
+@contextmanager
+def _noted(faults: list[str]) -> Iterator[None]:
+    """Collect a fault instead of raising it, so that all are reported together."""
+    try:
+        yield
+    except SsGovernError as error:
+        faults.append(error.message)
+
+
+def _check_tls(config: ServerConfig) -> None:
+    if config.tls.cert:
+        # Imported lazily, so that a node without TLS does not load the certificate library.
+        from ssgovern.server.node.tls.ports import NodeTls
+
+        NodeTls(config.tls, RealRuntime().wall_ms)
+
+
+def _check_directory(key: str, path: Path, ours: str) -> None:
+    """Raise ConfigError unless `path` and its files that match the glob `ours` are writable."""
+    there = path.absolute()
+    # Avoid `Path.exists`, which raises if this user may not access a parent directory.
+    while not os.path.exists(there):
+        there = there.parent
+    if not there.is_dir():
+        raise ConfigError(f"{key} = {str(path)!r}: {there} is no directory", key=key)
+    inside = there.glob(ours) if there == path.absolute() else ()
+    closed = next((each for each in (there, *inside) if not os.access(each, _WRITABLE)), None)
+    if closed is not None:
+        raise ConfigError(
+            f"{key} = {str(path)!r}: this user cannot write {closed}: run the check as the user of"
+            " the service, or make it that user's (chown -R)",
+            key=key,
+        )
+
+
+async def _check_data(config: ServerConfig) -> bool:
+    """Check what is in the data directory; return whether a node is running there."""
+    access = open_access(config, RealRuntime(), ClusterSecrets(config))
+    known = None
+    if Path(config.data_dir).is_dir():
+        try:
+            # Take the lock in shared mode, because another check may run concurrently.
+            await RealDisk(config.data_dir, shared=True).close()
+        except BlockingIOError:
+            return True
+        disk = RealDisk(config.data_dir, read_only=True)
+        try:
+            has_identity = identity.FILE in disk.names()
+            check_finished(disk, has_identity=has_identity)
+            if has_identity:
+                known = identity.read(disk)
+                identity.check_ours(known, config.node.id, clustered=config.is_clustered)
+            if known is None or not known.clustered:
+                access.replace(access_store.load(disk))
+                check_app_user(access.state, config.access)
+        finally:
+            await disk.close()
+    if config.is_candidate:
+        check_strength(config, founds=known is None or not known.is_member)
+    # Check that an admin is set up, but only on a single node or in a new cluster. An existing
+    # cluster keeps its users and tokens in the metadata log, which this check does not read.
+    if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
+        if config.is_clustered or not config.in_container:
+            check_set_up(config, access)
+        access_store.founding_access(config.access.founding_file if config.is_clustered else "")
+    return False
+
+
+async def _check_address(section: str, host: str, port: int) -> None:
+    if not port:
+        return
+    try:
+        found = await listen(asyncio.Protocol, host, port, backlog=1)
+    except OSError as error:
+        raise ConfigError(
+            f"{section}.host = {host!r}, {section}.port = {port}: cannot listen there:"
+            f" {error.strerror or error}",
+            key=f"{section}.port",
+        ) from error
+    found.close()
