@@ -12,9 +12,6 @@ from typing import cast
 
 from benchmarks.load import Tally
 from benchmarks.ours import Registering
-from ssgovern.api.native.connection import NativeConnection
-from ssgovern.api.native.offloader import Offloader
-from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import make_part
 from ssgovern.cli.bench.load import hello
 from ssgovern.core.controller.access import EMPTY_ACCESS
@@ -27,6 +24,9 @@ from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.api.native.connection import NativeConnection
+from ssgovern.server.api.native.offloader import Offloader
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.membership.sole import SoleMembership

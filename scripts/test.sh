@@ -120,7 +120,7 @@ pure_python() {
     tests pure-python "the hot path in pure Python" env SS_GOVERN_PURE_PYTHON=1 \
         "$bin/pytest" -m "not slow" tests/unit/{registry,replication,service,wire} \
         tests/unit/server/node/test_{log_driver,node,shard_host,configuring}.py \
-        tests/unit/api/test_{access_native,bad_input,hostile_clients}.py
+        tests/unit/server/api/test_{access_native,bad_input,hostile_clients}.py
 }
 
 # The arguments are stages, which share the workers.

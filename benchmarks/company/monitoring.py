@@ -36,11 +36,11 @@ from benchmarks.company.servers import COMMAND, Installation, ServerProcess, our
 from benchmarks.contender import HOST, Place, StartError, free_port, on_cores
 from benchmarks.cpu import no_full_collections
 from benchmarks.report import Figure, Result, write_json
-from ssgovern.api.http.console.query_cache import STILL_WAITING
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS
 from ssgovern.capabilities.rollouts.deployments.model import Deployments
 from ssgovern.capabilities.telemetry.limits import ALARMS_LAG_MS
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.server.api.http.console.query_cache import STILL_WAITING
 
 _PARTS = ("tenth", "http", "grpc", "peer", "two")
 _FAULTS = ("errors", "heap", "latency", "busy")

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from manual.tables import plain, table
-from ssgovern.api.http.openapi import openapi_document
-from ssgovern.api.http.operation import Operation
-from ssgovern.api.http.operations import OPERATIONS
+from ssgovern.server.api.http.openapi import openapi_document
+from ssgovern.server.api.http.operation import Operation
+from ssgovern.server.api.http.operations import OPERATIONS
 
 _TOPICS = {
     "Configuration": "/config",

@@ -26,18 +26,18 @@ if TYPE_CHECKING:
     import click
     from prometheus_client import Metric
 
-    from ssgovern.api.foreign.context import ProtocolContext
-    from ssgovern.api.foreign.derived import DerivedItems
-    from ssgovern.api.http.console.extensions import ConsoleExtension
-    from ssgovern.api.http.operation import Operation
-    from ssgovern.api.native.capabilities import NativeOperation
-    from ssgovern.api.native.connection import Handler
     from ssgovern.capabilities.configuration.review.changes import ItemReview
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
     from ssgovern.cli.doctor.visit import DoctorCheck
     from ssgovern.core.registry.parts import Part
     from ssgovern.model import Demand, ServiceKey
+    from ssgovern.server.api.foreign.context import ProtocolContext
+    from ssgovern.server.api.foreign.derived import DerivedItems
+    from ssgovern.server.api.http.console.extensions import ConsoleExtension
+    from ssgovern.server.api.http.operation import Operation
+    from ssgovern.server.api.native.capabilities import NativeOperation
+    from ssgovern.server.api.native.connection import Handler
     from ssgovern.server.node.config.keys import Section
     from ssgovern.server.node.lifecycle import RunContext
     from ssgovern.service.registry import RegistryService

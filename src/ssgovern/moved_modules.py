@@ -19,6 +19,7 @@ MOVED = {
     "registry": "core.registry",
     "storage": "core.storage",
     "node": "server.node",
+    "api": "server.api",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

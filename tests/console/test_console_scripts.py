@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 ADDRESS = "http://console.example/"
-SCRIPT = files("ssgovern.api.http.console").joinpath("static/live.js").read_text("utf-8")
+SCRIPT = files("ssgovern.server.api.http.console").joinpath("static/live.js").read_text("utf-8")
 PAGE = """<!doctype html><div id="banner" hidden data-text=""><span></span><button></button></div>
 <div id="live" data-live="/live" data-words="{}"><span></span></div><input id="search">
 <table><tbody id="rows"></tbody></table><script src="live.js"></script>"""

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from support.marks import sampled
 from support.web import Site, in_loop
 
-from ssgovern.api.http.port.server import Bounds, HttpServer
+from ssgovern.server.api.http.port.server import Bounds, HttpServer
 
 _PIECES = st.sampled_from(
     [

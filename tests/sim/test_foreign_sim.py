@@ -9,18 +9,18 @@ from functools import partial
 
 import pytest
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
-from ssgovern.api.foreign.topic_cache import (
+from ssgovern.client.registering.registrar import Registrar
+from ssgovern.errors import SsGovernError
+from ssgovern.model import ServiceKey
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
+from ssgovern.server.api.foreign.topic_cache import (
     CachedServices,
     ServiceCache,
     ServiceCopy,
     TopicCache,
 )
-from ssgovern.client.registering.registrar import Registrar
-from ssgovern.errors import SsGovernError
-from ssgovern.model import ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import httpx
 
-from ssgovern.api.http.port.app import HttpApp
-from ssgovern.api.http.port.auth import Gate
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
+from ssgovern.server.api.http.port.app import HttpApp
+from ssgovern.server.api.http.port.auth import Gate
 from ssgovern.service.access import Access, token_hash
 from ssgovern.service.audit import Audit
 from ssgovern.service.roles import ACTIONS

@@ -12,9 +12,6 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any
 
-from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.native.offloader import Offloader
-from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
 from ssgovern.capability import make_part, with_entries
 from ssgovern.client.registry import Registry, connect
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
@@ -23,6 +20,9 @@ from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.runtime import Runtime
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.native.offloader import Offloader
+from ssgovern.server.api.native.server import ClusterCommand, ClusterStatus, NativeServer
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2

@@ -8,12 +8,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from ssgovern.api.native.offloader import Offloader
-from ssgovern.api.native.peer import PeerAcceptor
-from ssgovern.api.native.server import NativeServer
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
+from ssgovern.server.api.native.offloader import Offloader
+from ssgovern.server.api.native.peer import PeerAcceptor
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.handshake import Candidates, PeerHello, PeerIdentity

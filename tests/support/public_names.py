@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 import ssgovern
-from ssgovern.api.http.openapi import openapi_document
-from ssgovern.api.http.operations import OPERATIONS
 from ssgovern.cli.app import app
+from ssgovern.server.api.http.openapi import openapi_document
+from ssgovern.server.api.http.operations import OPERATIONS
 from ssgovern.server.node.config.keys import config_keys
 
 

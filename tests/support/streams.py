@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from ssgovern.api.http.port.server import HttpServer
+from ssgovern.server.api.http.port.server import HttpServer
 from support.waiting import until
 from support.web import Site
 

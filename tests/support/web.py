@@ -11,10 +11,6 @@ from google.protobuf.message import Message
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.api.http.port.app import HttpApp
-from ssgovern.api.native import replies
-from ssgovern.api.native.services import changes_of, page_of_namespaces
-from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.capabilities.configuration.native import add_changes, published, step_response
 from ssgovern.capabilities.configuration.sdk.content import bytes_of
@@ -35,6 +31,10 @@ from ssgovern.health.findings import Finding, Health
 from ssgovern.health.placement import health_of
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.api.http.port.app import HttpApp
+from ssgovern.server.api.native import replies
+from ssgovern.server.api.native.services import changes_of, page_of_namespaces
+from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.service import validation
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit

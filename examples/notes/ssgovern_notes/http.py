@@ -6,14 +6,14 @@ import json
 
 from google.protobuf.struct_pb2 import Struct
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.bodies import Body
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import FORWARDED, SERVICE, Operation
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.errors import ErrorCode
 from ssgovern.model import valid_key
 from ssgovern.model.topics import topic_of
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.bodies import Body
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import FORWARDED, SERVICE, Operation
+from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2

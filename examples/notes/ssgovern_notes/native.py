@@ -6,9 +6,9 @@ from typing import Any
 
 from google.protobuf.struct_pb2 import Struct
 
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.model import Outcome, ServiceKey, valid_key
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 

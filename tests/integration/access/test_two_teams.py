@@ -29,10 +29,10 @@ from support.roles import documented_grants, token_with
 from support.waiting import wait_until
 
 import ssgovern.blocking
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb import model_pb2
 
 pytestmark = pytest.mark.timeout(300)

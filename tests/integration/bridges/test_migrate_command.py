@@ -29,7 +29,6 @@ from support.waiting import until
 
 import ssgovern.blocking
 from ssgovern import Instance
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
 from ssgovern.capabilities.migrate.mirror import Mirror, PutCopy
@@ -41,6 +40,7 @@ from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
 from ssgovern.capabilities.migrate.sides.ours import OurSide
 from ssgovern.capabilities.migrate.sides.side import NameFilter, RegistrySide
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.server.api.cluster_client import ClusterClient
 
 pytestmark = pytest.mark.slow
 

@@ -22,13 +22,13 @@ from support.processes import NodeProcess
 
 import ssgovern.blocking
 from ssgovern import Instance
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
 from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
 from ssgovern.capabilities.migrate.sides.ours import OurSide
 from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryDownError
 from ssgovern.errors import PermissionDeniedError
+from ssgovern.server.api.cluster_client import ClusterClient
 
 pytestmark = pytest.mark.slow
 

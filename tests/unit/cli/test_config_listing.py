@@ -9,9 +9,9 @@ from support.config_commands import Command, with_commands
 from support.web import Site
 
 from ssgovern import Audience, Configuration
-from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import HttpApp
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.console import Console
+from ssgovern.server.api.http.port.app import HttpApp
 
 
 def test_a_search_names_what_it_left_out(capsys: pytest.CaptureFixture[str]) -> None:

@@ -13,7 +13,6 @@ from support.nodes import Stage, config_of, run_world, serving
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -22,6 +21,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Instance, LogPosition, ServiceKey
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import instance_to_wire, key_to_wire
 from ssgovern.wire.frames import MessageType

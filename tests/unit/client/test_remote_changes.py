@@ -10,10 +10,10 @@ from fake_cluster import ClusterStage
 from stage import instance, key
 from support.waiting import until
 
-from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.errors import ShuttingDownError
 from ssgovern.model import Instance, Pattern, Reach, ServiceKey, shard_of
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.sim.world.runtime import SimRuntime
 
 PAY = [key("pay-1"), key("pay-2")]

@@ -13,9 +13,6 @@ import random_requests
 from google.protobuf.message import Message
 from support.builders import secret_of, session_of
 
-from ssgovern.api.native.connection import NativeConnection
-from ssgovern.api.native.offloader import Offloader
-from ssgovern.api.native.server import NativeServer
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capability import make_part
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
@@ -31,6 +28,9 @@ from ssgovern.core.storage.format import LogEntry, encode_records
 from ssgovern.core.storage.wal import _note_ends
 from ssgovern.errors import DiskFullError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, ShardId
+from ssgovern.server.api.native.connection import NativeConnection
+from ssgovern.server.api.native.offloader import Offloader
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.membership.sole import SoleMembership

@@ -17,10 +17,10 @@ from random_histories import SHARDS, HistoryNode
 from support.builders import ORDERS, secret_of, session_of
 
 from ssgovern import compiled, limits
-from ssgovern.api.native.connection import NativeConnection
 from ssgovern.core.registry.entries import Service
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.model import ORIGIN
+from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.wire.frames import HEARTBEAT_PUSH, FrameReader, Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2

@@ -14,12 +14,12 @@ from support.builders import instance
 from support.node_cores import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
-from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.core.controller.state import Record, RowsChanged
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.registry.subscriptions import within
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import NodeId, Pattern, Reach, ServiceKey, shard_of
+from ssgovern.server.api.native.services import changes_of, page_of_namespaces
 from ssgovern.service import validation
 from ssgovern.service.events import EventReads
 from ssgovern.wire.codec import key_to_wire, reach_to_wire

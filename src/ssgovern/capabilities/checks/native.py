@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.errors import PermissionDeniedError
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.service import validation
 from ssgovern.wire.pb import model_pb2, native_pb2
 

@@ -14,22 +14,22 @@ import asyncio
 import hashlib
 from collections.abc import Callable
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.derived import (
-    DerivedItem,
-    DerivedItems,
-    DerivedListing,
-    ItemsWithReaders,
-    ListedItems,
-)
-from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capability import with_component
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.derived import (
+    DerivedItem,
+    DerivedItems,
+    DerivedListing,
+    ItemsWithReaders,
+    ListedItems,
+)
+from ssgovern.server.api.foreign.topic_cache import CachedTopic
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

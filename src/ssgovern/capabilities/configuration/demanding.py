@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from ssgovern.api.native.capabilities import NativeRequest
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.formats import Surroundings, claim_on
 from ssgovern.errors import PermissionDeniedError, RevisionConflictError, UnavailableError
 from ssgovern.model import Demand, ServiceKey
+from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.service.access import Principal
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb

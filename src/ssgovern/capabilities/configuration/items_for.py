@@ -18,10 +18,6 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
 from google.protobuf.message import Message
 from starlette.types import Scope
 
-from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.endpoints.listing import Primaries
-from ssgovern.api.http.request import WHO, note_changed
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
@@ -41,6 +37,10 @@ from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import SCHEMA, topic_of
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.http.backend import Backend
+from ssgovern.server.api.http.endpoints.listing import Primaries
+from ssgovern.server.api.http.request import WHO, note_changed
 from ssgovern.service.access import INTERNAL, Access, Principal, person_of
 from ssgovern.service.audit import Changed
 from ssgovern.service.fitness import Fitness
@@ -51,8 +51,8 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 if TYPE_CHECKING:
-    from ssgovern.api.foreign.callers import Caller
-    from ssgovern.api.foreign.context import ProtocolContext
+    from ssgovern.server.api.foreign.callers import Caller
+    from ssgovern.server.api.foreign.context import ProtocolContext
 
 M = TypeVar("M", bound=Message)
 L = TypeVar("L")

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.configuration import demanding
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
@@ -30,6 +29,7 @@ from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey, check_name
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.service.audit import Changed
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire

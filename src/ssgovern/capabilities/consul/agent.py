@@ -13,8 +13,6 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import Response, json_bytes, text_response
 from ssgovern.capabilities.consul import definitions
 from ssgovern.capabilities.consul.calls import (
     TRUE,
@@ -50,6 +48,8 @@ from ssgovern.errors import (
     NotFoundError,
 )
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import Response, json_bytes, text_response
 from ssgovern.wire.pb import model_pb2
 
 _logger = logging.getLogger("ssgovern.consul")

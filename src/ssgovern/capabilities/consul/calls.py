@@ -7,8 +7,12 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.http import (
+from ssgovern.capabilities.consul import limits
+from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned
+from ssgovern.capabilities.consul.filters import Predicate, compile_filter
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.http import (
     JSON,
     RejectedError,
     Request,
@@ -17,12 +21,8 @@ from ssgovern.api.foreign.http import (
     json_bytes,
     text_response,
 )
-from ssgovern.api.foreign.topic_cache import ChangeClock
-from ssgovern.api.http.listening import ListenerLeft
-from ssgovern.capabilities.consul import limits
-from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned
-from ssgovern.capabilities.consul.filters import Predicate, compile_filter
-from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.server.api.foreign.topic_cache import ChangeClock
+from ssgovern.server.api.http.listening import ListenerLeft
 
 TRUE, FALSE = Response(200, b"true", JSON), Response(200, b"false", JSON)
 _TRUTH = dict.fromkeys(("", "1", "t", "true"), True) | dict.fromkeys(("0", "f", "false"), False)

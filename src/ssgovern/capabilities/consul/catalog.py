@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from ssgovern.api.foreign.http import Response, json_bytes
 from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute
 from ssgovern.capabilities.consul.definitions import PASSING
 from ssgovern.capabilities.consul.entries import SAMPLE, ConsulEntry, Json, node_checks_of
 from ssgovern.capabilities.consul.reads import ServiceReads
+from ssgovern.server.api.foreign.http import Response, json_bytes
 
 _HEALTH = SAMPLE.of_health() | {"Checks": SAMPLE.checks}
 _CATALOG, _SERVICE, _CHECK = SAMPLE.of_catalog(), SAMPLE.of_node(), SAMPLE.checks[0]

@@ -13,7 +13,6 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import Any, TypeAlias
 
-from ssgovern.api.foreign.http import json_bytes
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.definitions import (
     CRITICAL,
@@ -29,6 +28,7 @@ from ssgovern.capabilities.consul.definitions import (
     weight_of,
 )
 from ssgovern.capabilities.consul.filters import ANY_KEY
+from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 
 Json: TypeAlias = dict[str, Any]

@@ -9,8 +9,8 @@ import re
 from collections.abc import Container
 from typing import TypeVar
 
-from ssgovern.api.foreign.http import parse_json
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.foreign.http import parse_json
 
 T = TypeVar("T")
 

@@ -13,8 +13,6 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import JSON, Response, json_bytes
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, READ_SECRET, ItemsFor
 from ssgovern.capabilities.consul.calls import (
     FALSE,
@@ -39,6 +37,8 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
 
 
 class _KeyQuery(NamedTuple):

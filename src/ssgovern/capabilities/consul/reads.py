@@ -13,9 +13,6 @@ from contextlib import suppress
 from functools import lru_cache, partial
 
 from ssgovern import limits
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import JSON, Response
-from ssgovern.api.foreign.topic_cache import CachedServices, TopicCopy
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.calls import (
@@ -32,6 +29,9 @@ from ssgovern.capabilities.consul.entries import PROTOCOL, ConsulEntry, index_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import JSON, Response
+from ssgovern.server.api.foreign.topic_cache import CachedServices, TopicCopy
 from ssgovern.wire.pb import model_pb2
 
 Render = Callable[[Iterable[ConsulEntry]], bytes]

@@ -15,9 +15,6 @@ from collections.abc import Callable
 from functools import partial
 from weakref import WeakValueDictionary
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.consul import limits, names
 from ssgovern.capabilities.consul.definitions import (
     AgentNode,
@@ -42,6 +39,9 @@ from ssgovern.errors import (
     OverloadedError,
     RevisionConflictError,
 )
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2, native_pb2
 

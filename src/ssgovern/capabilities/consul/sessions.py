@@ -14,12 +14,6 @@ import uuid
 from collections.abc import Iterator
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import JSON, Response, json_bytes
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.api.foreign.topic_cache import CachedServices
-from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.capabilities.consul.calls import (
     TRUE,
     BlockingQuery,
@@ -39,6 +33,12 @@ from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.api.foreign.topic_cache import CachedServices
+from ssgovern.server.api.http.endpoints.leases import registrar_of
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2
 

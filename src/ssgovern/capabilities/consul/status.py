@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import Request, Response
 from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute, json_response
 from ssgovern.capabilities.consul.entries import Json, node_document
 from ssgovern.capabilities.consul.reads import agent_of
 from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import Request, Response
 from ssgovern.version import __version__
 
 _API_VERSION = "1.14.5"

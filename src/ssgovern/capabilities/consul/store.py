@@ -18,8 +18,6 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.configuration.items_for import APPROVE, PUBLISH, ItemsFor
 from ssgovern.capabilities.configuration.limits import CONFIG_RELEASE_ITEMS_MAX
 from ssgovern.capabilities.configuration.sdk.content import type_of
@@ -49,6 +47,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.consul")

@@ -10,7 +10,6 @@ from base64 import b64decode
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern.api.foreign.http import parse_json
 from ssgovern.capabilities.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.capabilities.consul import limits, locks
 from ssgovern.capabilities.consul.entries import index_of
@@ -18,6 +17,7 @@ from ssgovern.capabilities.consul.fields import BodyFields, undecodable
 from ssgovern.capabilities.consul.labels import CREATE_INDEX
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.server.api.foreign.http import parse_json
 
 GETS = ("get", "get-or-empty", "get-tree")
 WRITES = ("set", "cas", "lock", "unlock", "delete", "delete-cas", "delete-tree")

@@ -15,9 +15,6 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.own_shards import service_names
-from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.dns import messages
 from ssgovern.capabilities.dns.messages import THE_QUESTION, DnsQuery, Rcode
 from ssgovern.capabilities.dns.names import CONSUL, OURS, OtherName, ServiceName, meaning_of
@@ -32,6 +29,9 @@ from ssgovern.capabilities.dns.records import (
 from ssgovern.capabilities.dns.settings import DnsSettings
 from ssgovern.errors import InvalidArgumentError, SsGovernError, UnauthenticatedError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.own_shards import service_names
+from ssgovern.server.api.foreign.topic_cache import CachedServices
 from ssgovern.wire.pb import model_pb2
 
 _SERVED = (messages.A, messages.AAAA, messages.SRV, messages.ANY)

@@ -13,7 +13,6 @@ from collections import Counter, OrderedDict
 from collections.abc import Iterable, Sequence
 from enum import Enum
 
-from ssgovern.api.foreign.http import json_bytes
 from ssgovern.capabilities.eureka import xml
 from ssgovern.capabilities.eureka.document import (
     ADDED,
@@ -26,6 +25,7 @@ from ssgovern.capabilities.eureka.document import (
     status_of,
     their_name,
 )
+from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 
 DELTA_WINDOW_MS = 180_000

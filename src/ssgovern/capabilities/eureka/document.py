@@ -11,10 +11,10 @@ import json
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from ssgovern.api.foreign.http import json_bytes, parse_json
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, without_brackets
+from ssgovern.server.api.foreign.http import json_bytes, parse_json
 from ssgovern.wire.pb import model_pb2
 
 PROTOCOL = "eureka"

@@ -14,19 +14,6 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import (
-    JSON,
-    Dialect,
-    RejectedError,
-    Request,
-    Response,
-    Router,
-    json_bytes,
-    parse_json,
-)
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.eureka import document
 from ssgovern.capabilities.eureka.applications import (
     Format,
@@ -40,6 +27,19 @@ from ssgovern.capabilities.eureka.views import NamespaceView, Views
 from ssgovern.capabilities.eureka.xml import read_xml
 from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import (
+    JSON,
+    Dialect,
+    RejectedError,
+    Request,
+    Response,
+    Router,
+    json_bytes,
+    parse_json,
+)
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")

@@ -6,8 +6,6 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 from ssgovern import limits
-from ssgovern.api.foreign.http import Response
-from ssgovern.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.capabilities.eureka.applications import (
     DELTA_WINDOW_MS,
     Applications,
@@ -15,6 +13,8 @@ from ssgovern.capabilities.eureka.applications import (
     ListedInstance,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.server.api.foreign.http import Response
+from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.wire.pb import model_pb2
 
 _RESPONSE_BYTES_MAX = 64 << 20

@@ -10,7 +10,6 @@ from typing import Any, TypeVar
 
 import click
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList, patiently
 from ssgovern.capabilities.kubernetes.credentials import find_access
 from ssgovern.capabilities.kubernetes.exporting import LABEL_VALUE, Exporter
@@ -38,6 +37,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.limits import ZONE_BYTES_MAX
 from ssgovern.model import check_name
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 
 F = TypeVar("F", bound=Callable[..., Any])
 

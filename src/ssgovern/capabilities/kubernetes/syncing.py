@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.kubernetes.api import KubeApi, KubeRefusedError, WatchedList
 from ssgovern.capabilities.kubernetes.exporting import Exporter, ObjectChange
 from ssgovern.capabilities.kubernetes.importing import ImportMirror, Imports
@@ -33,6 +32,7 @@ from ssgovern.cli.options import Target
 from ssgovern.client.registering.registrar import InstanceRef, Registrar
 from ssgovern.client.registering.registration import checked
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 
 _ACTIONS = {"POST": "add", "PATCH": "change", "DELETE": "remove"}

@@ -10,7 +10,6 @@ from typing import NoReturn
 
 import click
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.configuration import ItemCopier
 from ssgovern.capabilities.migrate.locks import LockComparison
@@ -34,6 +33,7 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.model import check_name
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 
 _RENEWAL_S_MAX = 15.0
 _ITEM_INTERVALS = 3

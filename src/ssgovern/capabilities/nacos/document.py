@@ -12,14 +12,14 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.dubbo_weight import weight_for_dubbo
-from ssgovern.api.foreign.http import json_bytes, parse_json
-from ssgovern.api.foreign.instance_writer import Lifetime
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import without_brackets
 from ssgovern.model.instance import instance_id, version_in
+from ssgovern.server.api.foreign.dubbo_weight import weight_for_dubbo
+from ssgovern.server.api.foreign.http import json_bytes, parse_json
+from ssgovern.server.api.foreign.instance_writer import Lifetime
 from ssgovern.wire.pb import model_pb2
 
 PROTOCOL = "nacos"

@@ -8,10 +8,10 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from ssgovern.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX, DubboInterfaces
-from ssgovern.api.foreign.topic_cache import ServiceCache, TopicCopy
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
+from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX, DubboInterfaces
+from ssgovern.server.api.foreign.topic_cache import ServiceCache, TopicCopy
 from ssgovern.wire.pb import model_pb2
 
 _LOAD_S = 1.0

@@ -8,8 +8,8 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 
-from ssgovern.api.foreign.http import json_bytes, parse_json
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.server.api.foreign.http import json_bytes, parse_json
 
 _WHOLE_MAX = 1 << 63
 _TRUE, _FALSE = ("true", "on", "yes", "1"), ("false", "off", "no", "0")

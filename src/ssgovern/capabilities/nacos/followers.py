@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ssgovern.api.foreign.topic_cache import ChangeClock
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey
 from ssgovern.model.session import SESSION_ID_BYTES
+from ssgovern.server.api.foreign.topic_cache import ChangeClock
 from ssgovern.wire.pb import applied_pb2
 
 _NAMED, _UNNAMED, _NO_APP = " (Nacos)", "Nacos client", "unknown"

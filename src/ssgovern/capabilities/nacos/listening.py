@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.topic_cache import CacheFullError
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.nacos.followers import ListeningClient
 from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import LimitExceededError, PermissionDeniedError, SsGovernError
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.topic_cache import CacheFullError
 
 
 async def open_readable(

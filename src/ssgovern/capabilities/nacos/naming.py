@@ -13,13 +13,6 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
-from ssgovern.api.foreign.http import json_bytes
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.api.foreign.own_shards import service_names
-from ssgovern.api.foreign.topic_cache import TopicCopy
 from ssgovern.capabilities.nacos import document, service_settings
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.dubbo_groups import DubboGroups
@@ -28,6 +21,13 @@ from ssgovern.capabilities.nacos.names import SpelledKey, our_group
 from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, UnsupportedTypeError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.instance import instance_id
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
+from ssgovern.server.api.foreign.http import json_bytes
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.api.foreign.own_shards import service_names
+from ssgovern.server.api.foreign.topic_cache import TopicCopy
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.nacos.items import NacosItems
 from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.capabilities.nacos.naming import Naming
+from ssgovern.server.api.foreign.context import ProtocolContext
 
 
 class NacosParts(NamedTuple):

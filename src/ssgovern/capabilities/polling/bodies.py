@@ -7,8 +7,8 @@ from typing import ClassVar, Literal
 from pydantic import Field
 
 from ssgovern import limits
-from ssgovern.api.http.bodies import Body
-from ssgovern.api.http.parameters import Ask, Metadata, Name, Query
+from ssgovern.server.api.http.bodies import Body
+from ssgovern.server.api.http.parameters import Ask, Metadata, Name, Query
 
 SERVICES_MAX = 256
 """The most services that one program follows."""

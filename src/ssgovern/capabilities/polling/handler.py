@@ -5,10 +5,6 @@ from __future__ import annotations
 import asyncio
 
 from ssgovern import limits
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.endpoints.watching import seconds_of
-from ssgovern.api.http.request import WHO, ApiRequest
 from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.capabilities.polling.service import PollerKey, PollingService
@@ -16,6 +12,10 @@ from ssgovern.capabilities.polling.stand_in import StandIn
 from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnavailableError
 from ssgovern.model import check_name, valid_key
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.endpoints.watching import seconds_of
+from ssgovern.server.api.http.request import WHO, ApiRequest
 from ssgovern.service.fitness import Dismissals
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from importlib import import_module
 
-from ssgovern.api.http.answers import Answer, Stream
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import FOLLOWING, Handle, Operation
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.polling import bodies
 from ssgovern.errors import ErrorCode
+from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import FOLLOWING, Handle, Operation
+from ssgovern.server.api.http.request import ApiRequest
 
 
 async def _follow(context: ApiContext, request: ApiRequest) -> Answer | Stream:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http import bodies, parameters
-from ssgovern.api.http.endpoints import (
+from ssgovern.errors import ErrorCode
+from ssgovern.server.api.http import bodies, parameters
+from ssgovern.server.api.http.endpoints import (
     draining,
     following,
     leases,
@@ -13,7 +14,7 @@ from ssgovern.api.http.endpoints import (
     watching,
     writes,
 )
-from ssgovern.api.http.operation import (
+from ssgovern.server.api.http.operation import (
     CHANGING,
     CHANGING_ONE,
     FORWARDED,
@@ -25,7 +26,6 @@ from ssgovern.api.http.operation import (
     SERVICE,
     Operation,
 )
-from ssgovern.errors import ErrorCode
 
 _REGISTERING = (
     *CHANGING,

@@ -7,7 +7,7 @@ types. Other capabilities share one message type (`api.native.capabilities`).
 
 from __future__ import annotations
 
-from ssgovern.api.native import audit, connection, services
+from ssgovern.server.api.native import audit, connection, services
 
 HANDLERS = audit.noting(
     {

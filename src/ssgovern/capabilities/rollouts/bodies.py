@@ -6,11 +6,11 @@ from typing import Literal, TypeVar
 
 from pydantic import ConfigDict, Field, ValidationError
 
-from ssgovern.api.http.parameters import Ask, Name
 from ssgovern.capabilities.rollouts.machine import Command
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, Text
 from ssgovern.capabilities.rollouts.tally import Record
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.http.parameters import Ask, Name
 
 A = TypeVar("A", bound=Ask)
 

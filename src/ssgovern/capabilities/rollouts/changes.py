@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS, DeploymentLedger
 from ssgovern.capabilities.rollouts.deployments.model import (
@@ -24,6 +23,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
     command_line,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
 
 _SAME_START_MS = 30_000

@@ -13,7 +13,6 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -43,6 +42,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb

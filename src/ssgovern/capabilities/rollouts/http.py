@@ -5,16 +5,16 @@ from __future__ import annotations
 from starlette.types import Scope
 
 from ssgovern import limits as core_limits
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, SERVICE, Operation
-from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.items_for import HttpPort, ItemsFor
 from ssgovern.capabilities.rollouts import bodies, limits, wording
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.operations import RolloutOperations
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, SERVICE, Operation
+from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
 
 _GROUP = f"{PREFIX}/namespaces/{{namespace}}/rollouts/{{group}}"
 _STEERING = (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT)

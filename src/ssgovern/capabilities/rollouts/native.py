@@ -7,12 +7,12 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.rollouts import bodies, wording
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.operations import RolloutOperations
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import limits, verdicts, wording
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
@@ -36,6 +35,7 @@ from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.server.api.cluster_client import ClusterClient
 
 T = TypeVar("T")
 _Text = Callable[[int], str]

@@ -14,7 +14,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.transitions import aligned
 from ssgovern.capabilities.telemetry.answers import (
@@ -34,6 +33,7 @@ from ssgovern.capabilities.telemetry.queries import (
 )
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import SsGovernError, UnavailableError, UnsupportedTypeError
+from ssgovern.server.api.cluster_client import ClusterClient
 
 A = TypeVar("A", bound=TelemetryAnswer)
 

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.item import CONFIG, Item
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.rollouts import limits, wording
@@ -29,6 +28,7 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import topic_of
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Audit

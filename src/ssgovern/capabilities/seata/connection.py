@@ -11,8 +11,6 @@ import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.capabilities.seata import limits, wire
 from ssgovern.capabilities.seata.participants import Participants
 from ssgovern.capabilities.seata.requests import ClientRequests, SeataClient, fitted, refusal
@@ -24,6 +22,8 @@ from ssgovern.capabilities.transactions.validation import check_resource
 from ssgovern.errors import RemoteProtocolError, Retry, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, instance_id
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 
 _logger = logging.getLogger("ssgovern.node")
 

@@ -10,13 +10,13 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.derived import DerivedContent, DerivedItem
 from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.hosts import Address, is_any, is_loopback, parse_address
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.derived import DerivedContent, DerivedItem
 from ssgovern.service.registry import RegistryService
 
 _logger = logging.getLogger("ssgovern.node")

@@ -11,8 +11,14 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from ipaddress import ip_network
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import (
+from ssgovern.capabilities.sentinel import limits
+from ssgovern.capabilities.sentinel.reading import FigureReader, Heartbeat
+from ssgovern.capabilities.sentinel.settings import SentinelSettings
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
+from ssgovern.model.hosts import Address, address_in, folded
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import (
     JSON,
     Dialect,
     Request,
@@ -21,13 +27,7 @@ from ssgovern.api.foreign.http import (
     parse_pairs,
     text_response,
 )
-from ssgovern.api.http.problems import STATUSES
-from ssgovern.capabilities.sentinel import limits
-from ssgovern.capabilities.sentinel.reading import FigureReader, Heartbeat
-from ssgovern.capabilities.sentinel.settings import SentinelSettings
-from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
-from ssgovern.model.hosts import Address, address_in, folded
+from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.server.node.lifecycle import RunContext
 
 _ACCEPTED = Response(200, b'{"success":true,"code":0,"msg":"success"}', JSON)

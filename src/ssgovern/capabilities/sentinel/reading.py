@@ -13,7 +13,6 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.sentinel import limits
 from ssgovern.capabilities.sentinel.delivery import IntervalDelivery
 from ssgovern.capabilities.sentinel.figures import IntervalFigures
@@ -23,6 +22,7 @@ from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import Address
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 import click
 
 from ssgovern import limits
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.command import patterns_option, seconds_option
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.sites import status
@@ -32,6 +31,7 @@ from ssgovern.model import check_instance_id
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 
 F = TypeVar("F", bound=Callable[..., Any])
 

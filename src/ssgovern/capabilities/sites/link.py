@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.migrate.mirror import Mirror
@@ -32,6 +31,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 
 _FAILOVER_S = 0.5

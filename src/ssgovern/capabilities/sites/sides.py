@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.copies import DIGEST, ServiceAddress, SideInstance
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.ours import OurSide
@@ -19,6 +18,7 @@ from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import ServiceKey, Status, valid_key
 from ssgovern.model.health import HealthCheck
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

@@ -11,8 +11,6 @@ from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.content.spring_files import (
     SpringDocument,
@@ -34,6 +32,8 @@ from ssgovern.capabilities.spring_config.precedence import (
 )
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey, check_name
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.transport.worker_queue import WorkerQueue
 
 

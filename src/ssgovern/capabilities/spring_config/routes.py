@@ -13,16 +13,6 @@ from http import HTTPStatus
 
 from pydantic import ValidationError
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import (
-    JSON,
-    Dialect,
-    Request,
-    Response,
-    Router,
-    json_bytes,
-    parse_json,
-)
 from ssgovern.capabilities.configuration.content.spring_files import EXTENSIONS, MAIN_LABELS
 from ssgovern.capabilities.spring_config.precedence import DEFAULT_PROFILE, SHARED, UnservableError
 from ssgovern.capabilities.spring_config.reading import (
@@ -34,6 +24,16 @@ from ssgovern.capabilities.spring_config.reading import (
 from ssgovern.capabilities.spring_config.watching import Watch, Watchers, WatchRequest
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import (
+    JSON,
+    Dialect,
+    Request,
+    Response,
+    Router,
+    json_bytes,
+    parse_json,
+)
 
 _logger = logging.getLogger("ssgovern.spring_config")
 

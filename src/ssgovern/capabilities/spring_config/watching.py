@@ -15,10 +15,6 @@ from typing import Annotated
 
 from pydantic import BaseModel, Field
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.http import Request
-from ssgovern.api.http.listening import ListenerLeft
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
@@ -26,6 +22,10 @@ from ssgovern.capabilities.spring_config import limits
 from ssgovern.capabilities.spring_config.reading import identity_of
 from ssgovern.model import ServiceKey
 from ssgovern.model.session import SESSION_ID_BYTES
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.http import Request
+from ssgovern.server.api.http.listening import ListenerLeft
 from ssgovern.wire.pb import applied_pb2
 
 _BEHIND_MS_MAX = (1 << 32) - 1

@@ -10,12 +10,6 @@ from contextlib import aclosing
 from typing import Any, TypeVar
 
 from ssgovern import limits
-from ssgovern.api.http.answers import Answer, Stream
-from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import FORWARDED, PREFIX, Operation
-from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
-from ssgovern.api.http.sse import event_bytes
 from ssgovern.capabilities.telemetry import jaeger, queries
 from ssgovern.capabilities.telemetry.alarms import http as alarms
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
@@ -24,6 +18,12 @@ from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
 from ssgovern.capabilities.telemetry.trace_ids import ID_FORMS, PRINTED_ID
 from ssgovern.errors import ErrorCode, InvalidArgumentError, ShuttingDownError
+from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.backend import Backend
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import FORWARDED, PREFIX, Operation
+from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
+from ssgovern.server.api.http.sse import event_bytes
 from ssgovern.service.access import Principal
 
 A = TypeVar("A", bound=TelemetryAnswer)

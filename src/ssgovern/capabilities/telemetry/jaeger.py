@@ -14,15 +14,15 @@ from typing import Annotated, Any, Literal, TypeVar
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import FORWARDED, Handle, Operation
-from ssgovern.api.http.parameters import Name, Query
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.telemetry import answers, limits, queries
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import ErrorCode, InvalidArgumentError, NotFoundError
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import FORWARDED, Handle, Operation
+from ssgovern.server.api.http.parameters import Name, Query
+from ssgovern.server.api.http.request import ApiRequest
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
 

@@ -7,13 +7,13 @@ from typing import Any
 from pydantic import ValidationError
 
 from ssgovern import limits
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.alarms import native as alarms
 from ssgovern.capabilities.telemetry.changes import serving as changes
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService, as_final
 from ssgovern.capabilities.telemetry.subscribed import clients_here
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import telemetry_pb2 as pb

@@ -6,7 +6,6 @@ from typing import Annotated, Any, ClassVar, Generic, Literal, Self, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PrivateAttr
 
-from ssgovern.api.http.parameters import Name, Query
 from ssgovern.capabilities.telemetry import answers, limits
 from ssgovern.capabilities.telemetry.metric_answers import AppMetricList
 from ssgovern.capabilities.telemetry.rule_counts import RuleCountsList
@@ -15,6 +14,7 @@ from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS, TIME_MS_MAX,
 from ssgovern.capabilities.telemetry.trace_ids import ID_FORMS, PRINTED_ID, searched_id
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE, check_name
+from ssgovern.server.api.http.parameters import Name, Query
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
 

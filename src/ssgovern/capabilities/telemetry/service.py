@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
@@ -28,6 +27,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.runtime import Runtime
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.service.access import Access
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.tls import Trust

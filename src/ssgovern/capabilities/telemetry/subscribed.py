@@ -13,12 +13,12 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.core.registry.subscriptions import SubscriptionTable
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.model.topics import split_group
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.capability import request_to

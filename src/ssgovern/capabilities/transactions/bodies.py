@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from ssgovern.api.http.bodies import Body
+from ssgovern.server.api.http.bodies import Body
 
 
 class TransactionStatus(Body):

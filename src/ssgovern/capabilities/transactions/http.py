@@ -6,16 +6,16 @@ from functools import partial
 
 from pydantic import Field
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
-from ssgovern.api.http.parameters import Ask, Query
-from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.transactions import bodies, limits
 from ssgovern.capabilities.transactions.ids import READ, SETTLE
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.errors import ErrorCode
 from ssgovern.limits import HTTP_FORWARD_MS
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
+from ssgovern.server.api.http.parameters import Ask, Query
+from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
 
 _NAMESPACE = f"{PREFIX}/namespaces/{{namespace}}"
 _ONE = f"{_NAMESPACE}/transactions/{{id}}"

@@ -8,7 +8,6 @@ from functools import partial
 from heapq import merge
 from itertools import islice
 
-from ssgovern.api.native.capabilities import NativeRequest
 from ssgovern.capabilities.transactions import limits, progress, validation
 from ssgovern.capabilities.transactions.ids import key_of, shard_of_id
 from ssgovern.capabilities.transactions.log import Transactions, unknown
@@ -17,6 +16,7 @@ from ssgovern.core.registry.sessions import shards_of
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Outcome, check_name
+from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.transactions import inspecting, limits, progress, validation
 from ssgovern.capabilities.transactions.ids import (
     BEGIN,
@@ -26,6 +25,7 @@ from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import transactions_pb2 as pb

@@ -15,8 +15,8 @@ from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 if TYPE_CHECKING:
-    from ssgovern.api.cluster_client import ClusterClient
     from ssgovern.client.registry import Registry
+    from ssgovern.server.api.cluster_client import ClusterClient
     from ssgovern.service.access import Access, Principal
 
 _ACTIONS = {

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from ssgovern.api.native.capabilities import NativeRequest
 from ssgovern.capabilities.transactions.ids import BEGIN
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _ALL = "*"

@@ -15,7 +15,6 @@ from contextlib import asynccontextmanager
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from ssgovern.api.native.capabilities import NativeRequest
 from ssgovern.capabilities.transactions import limits, progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
 from ssgovern.capabilities.transactions.ids import TRANSACTIONS, number_min, shard_of_id
@@ -27,6 +26,7 @@ from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb

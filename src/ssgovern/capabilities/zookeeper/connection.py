@@ -11,10 +11,6 @@ import logging
 from collections import deque
 from collections.abc import Coroutine
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.connection_leases import ConnectionLeases
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.capabilities.zookeeper import limits, wire
 from ssgovern.capabilities.zookeeper.folders import InstanceFolders
 from ssgovern.capabilities.zookeeper.items import ItemNodes
@@ -33,6 +29,10 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.connection_leases import ConnectionLeases
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 
 _logger = logging.getLogger("ssgovern.node")
 

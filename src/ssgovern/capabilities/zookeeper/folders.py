@@ -11,16 +11,16 @@ from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.dubbo_interfaces import DubboInterfaces
-from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.zookeeper import wire
 from ssgovern.capabilities.zookeeper.documents import write_node
 from ssgovern.capabilities.zookeeper.paths import InstancePath, Layout
 from ssgovern.capabilities.zookeeper.watches import WatchTable
 from ssgovern.capabilities.zookeeper.wire import WatchEvent, Znode
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.dubbo_interfaces import DubboInterfaces
+from ssgovern.server.api.foreign.topic_cache import CachedServices
 from ssgovern.wire.pb import model_pb2
 
 

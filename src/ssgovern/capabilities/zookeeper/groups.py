@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.derived import DerivedListing
-from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.zookeeper.paths import is_name
 from ssgovern.capabilities.zookeeper.wire import WatchEvent
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.derived import DerivedListing
+from ssgovern.server.api.foreign.topic_cache import CachedTopic
 from ssgovern.service.access import Access
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -14,9 +14,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.topic_cache import CachedTopic
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
@@ -39,6 +36,9 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.topic_cache import CachedTopic
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _Topic = CachedTopic[pb.ConfigVersion]

@@ -12,9 +12,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.zookeeper import limits as zookeeper_limits
 from ssgovern.capabilities.zookeeper import wire
 from ssgovern.capabilities.zookeeper.documents import read_node
@@ -34,6 +31,9 @@ from ssgovern.capabilities.zookeeper.wire import (
 )
 from ssgovern.errors import LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 
 _PERSISTENT, _EPHEMERAL, _CONTAINER = 0, 1, 4
 _LASTING_KINDS = {0: WatchKind.PERSISTENT, 1: WatchKind.RECURSIVE}

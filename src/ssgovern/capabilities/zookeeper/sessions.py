@@ -18,12 +18,6 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import lru_cache, partial
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.connection_leases import Write, write_all
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.api.foreign.topic_cache import CachedServices, TopicCopy
-from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.capabilities.zookeeper import limits
 from ssgovern.capabilities.zookeeper.folders import InstanceFolders
 from ssgovern.errors import (
@@ -34,6 +28,12 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.connection_leases import Write, write_all
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.api.foreign.topic_cache import CachedServices, TopicCopy
+from ssgovern.server.api.http.endpoints.leases import registrar_of
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2, native_pb2
 

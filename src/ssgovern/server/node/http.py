@@ -10,19 +10,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.http.console.connecting import NodePorts
-from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import HttpApp
-from ssgovern.api.http.port.auth import Gate
-from ssgovern.api.http.port.proxies import ProxySettings
-from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capability import with_component
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
 from ssgovern.health.findings import Health
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.hosts import folded
 from ssgovern.runtime import Runtime
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.http.console.connecting import NodePorts
+from ssgovern.server.api.http.console.console import Console
+from ssgovern.server.api.http.port.app import HttpApp
+from ssgovern.server.api.http.port.auth import Gate
+from ssgovern.server.api.http.port.proxies import ProxySettings
+from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import is_loopback, parse_address
 from ssgovern.server.node.metrics.cluster import ClusterMetrics

@@ -21,17 +21,17 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import Address
 from ssgovern.service.access import Access
 from ssgovern.service.audit import Audit
 
 if TYPE_CHECKING:
-    from ssgovern.api.foreign.context import ProtocolContext
+    from ssgovern.server.api.foreign.context import ProtocolContext
     from ssgovern.server.node.health.monitor import HealthMonitor
     from ssgovern.server.node.tls.ports import NodeTls
 

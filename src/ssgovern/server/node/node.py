@@ -16,12 +16,6 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.foreign.port_loads import PortLoads
-from ssgovern.api.native import audit as auditing
-from ssgovern.api.native.connection import NativeConnection
-from ssgovern.api.native.offloader import Offloader
-from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import capabilities
 from ssgovern.client.connecting.credentials import ChallengeResponder
 from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
@@ -45,6 +39,12 @@ from ssgovern.model import (
 from ssgovern.model.hosts import parse_address
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.foreign.port_loads import PortLoads
+from ssgovern.server.api.native import audit as auditing
+from ssgovern.server.api.native.connection import NativeConnection
+from ssgovern.server.api.native.offloader import Offloader
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.audit_log import AuditLog
 from ssgovern.server.node.access.commands import AccessCommands, Requester
@@ -86,7 +86,7 @@ from ssgovern.version import __version__
 from ssgovern.wire.pb import native_pb2
 
 if TYPE_CHECKING:
-    from ssgovern.api.foreign.context import ProtocolContext
+    from ssgovern.server.api.foreign.context import ProtocolContext
     from ssgovern.server.node.tls.ports import NodeTls
 
 log = logging.getLogger("ssgovern.node")

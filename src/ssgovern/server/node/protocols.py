@@ -13,19 +13,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Callers
-from ssgovern.api.foreign.context import PortTls, ProtocolContext
-from ssgovern.api.foreign.instance_writer import InstanceWriter
-from ssgovern.api.foreign.tickets import Tickets
-from ssgovern.api.foreign.topic_cache import (
-    ItemCache,
-    ItemCopy,
-    ServiceCache,
-    ServiceCopy,
-    TopicCache,
-)
-from ssgovern.api.http.endpoints.leases import registrar_of
-from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.client.operating.listing import list_services
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
@@ -33,6 +20,19 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.foreign.callers import Callers
+from ssgovern.server.api.foreign.context import PortTls, ProtocolContext
+from ssgovern.server.api.foreign.instance_writer import InstanceWriter
+from ssgovern.server.api.foreign.tickets import Tickets
+from ssgovern.server.api.foreign.topic_cache import (
+    ItemCache,
+    ItemCopy,
+    ServiceCache,
+    ServiceCopy,
+    TopicCache,
+)
+from ssgovern.server.api.http.endpoints.leases import registrar_of
+from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.node.access.ticket_keys import TicketKeys
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.http import NodeBackend, connections_max

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from itertools import islice
 
 from ssgovern import limits
-from ssgovern.api.native.server import NativeServer
 from ssgovern.core.registry.topics import TopicChange
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.metrics.histogram import Histogram
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import PushReceiver

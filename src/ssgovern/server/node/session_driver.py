@@ -11,11 +11,11 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from ssgovern.api.native.server import NativeServer
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import SessionUnknownError
 from ssgovern.model import Outcome, SessionId
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.frames import HEARTBEAT_PUSH
 from ssgovern.wire.pb import log_pb2

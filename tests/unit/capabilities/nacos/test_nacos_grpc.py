@@ -24,9 +24,6 @@ from support.nacos_clients import (
 from support.nodes import serving
 
 from ssgovern import limits
-from ssgovern.api.foreign.instance_writer import InstanceWriter
-from ssgovern.api.foreign.port_loads import PortLoads
-from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.nacos import limits as nacos_limits
@@ -36,6 +33,9 @@ from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.api.foreign.instance_writer import InstanceWriter
+from ssgovern.server.api.foreign.port_loads import PortLoads
+from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb.peer_pb2 import PortLoad
 

@@ -19,7 +19,6 @@ from support.foreign import Served
 from support.marks import sampled
 from support.nacos_clients import connected, with_nacos
 
-from ssgovern.api.foreign.http import json_bytes
 from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder
@@ -38,6 +37,7 @@ from ssgovern.capabilities.nacos.http.routes import ROUTES
 from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, RemoteProtocolError
 from ssgovern.limits import GRPC_CALLS_MAX
+from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 
 QUICK = settings(max_examples=40, deadline=None)

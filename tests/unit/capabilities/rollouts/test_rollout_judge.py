@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from ssgovern.api.http.console.rendering import Assets, Renderer
 from ssgovern.capabilities.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.capabilities.rollouts import limits, machine, verdicts, wording
 from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
@@ -18,6 +17,7 @@ from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rollouts.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.transitions import Seen
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.server.api.http.console.rendering import Assets, Renderer
 
 Answers = Mapping[str, str]
 """For some routes, how a version answers all of their calls."""

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.rewriting import rewritten
 from ssgovern.capabilities.rules.checking.source import read_yaml
@@ -21,6 +20,7 @@ from ssgovern.capabilities.rules.language.alarm_conditions import METRICS
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.http.console.texts import TEXTS
 
 COMMON = 'name: a, note: "two\\nlines", on: No, until: 2099-01-15, order: 3'
 MATCH = """match: {caller: [web, app], caller-labels: {zone: a}, method: get, rpc: a.B/C, lane: g,

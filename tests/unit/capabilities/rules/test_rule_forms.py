@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.api.http.console.error_texts import fault
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.checking.source import read_yaml
@@ -24,6 +23,7 @@ from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.http.console.error_texts import fault
 
 HEAD = "kind: limit\nservice: a\n"
 BLOCK = """\

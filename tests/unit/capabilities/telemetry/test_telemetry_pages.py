@@ -21,8 +21,6 @@ from support.telemetry_traffic import TRACE_ID, company, shop
 from support.web import FarNodes, Site
 
 from ssgovern import limits
-from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import HttpApp
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.collector.federation import parse_question
@@ -32,6 +30,8 @@ from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey
+from ssgovern.server.api.http.console.console import Console
+from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.service.access import Access, Principal
 
 EVIL = "<img/src=x/onerror=alert(1)>\"'&{0}"

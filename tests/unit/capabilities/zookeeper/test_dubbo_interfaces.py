@@ -14,8 +14,8 @@ from kazoo.client import KazooClient
 from support.foreign import Served, with_protocols
 from support.nacos_clients import connected, hosts, with_nacos
 
-from ssgovern.api.foreign import dubbo_interfaces
 from ssgovern.capabilities.nacos import limits as nacos_limits
+from ssgovern.server.api.foreign import dubbo_interfaces
 
 INTERFACE, HOST = "providers:com.shop.Orders::", "10.0.0.1"
 APPLICATION = {"dubbo.metadata.revision": "1", "dubbo.endpoints": '[{"port": 2}]'}

@@ -17,10 +17,10 @@ from prometheus_client.samples import Sample
 from support.builders import ORDERS
 from support.nodes import Stage, config_of, simulate
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.client.registry import Registry
 from ssgovern.model import shard_of
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.config.keys import HttpConfig
 from ssgovern.server.node.http import NodeBackend
 from ssgovern.server.node.metrics.histogram import Histogram
@@ -159,7 +159,13 @@ def test_a_node_alone_is_a_cluster_of_one() -> None:
 def test_a_node_without_http_does_not_even_load_it() -> None:
     """Importing the node and the simulator loads no HTTP libraries."""
     assert config_of().http == HttpConfig(host="127.0.0.1", port=0)
-    libraries = ("starlette", "uvicorn", "httptools", "prometheus_client", "ssgovern.api.http")
+    libraries = (
+        "starlette",
+        "uvicorn",
+        "httptools",
+        "prometheus_client",
+        "ssgovern.server.api.http",
+    )
     script = (
         "import sys, ssgovern.server.node.server, ssgovern.sim.cluster.harness\n"
         f"print([name for name in {libraries!r} if name in sys.modules])"

@@ -13,8 +13,8 @@ from support.node_cores import Answer, Follower, Rig, Wire
 from support.nodes import run_world
 
 from ssgovern import limits
-from ssgovern.api.native.server import NativeServer
 from ssgovern.model import LogPosition, Pattern, ServiceKey
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.service.applied import Wait
 from ssgovern.sim.world.runtime import SimRuntime

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 from ssgovern.capability import LazyModule
+from ssgovern.server.api.http.console.extensions import ConsoleExtension, ServiceTab
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.configuration.console.pages

@@ -13,8 +13,6 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of
-from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
@@ -29,6 +27,8 @@ from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
+from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"

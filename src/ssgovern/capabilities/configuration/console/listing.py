@@ -8,11 +8,6 @@ from urllib.parse import unquote
 from starlette.responses import JSONResponse, Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.namespaces import ALL, has_right_in
-from ssgovern.api.http.console.rendering import View, add_list, dom_id, part
-from ssgovern.api.http.console.site import Site
-from ssgovern.api.http.request import cookie_in
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import waiting_in
 from ssgovern.capabilities.configuration.console.searches import (
@@ -26,6 +21,11 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFo
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import LimitExceededError, SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.namespaces import ALL, has_right_in
+from ssgovern.server.api.http.console.rendering import View, add_list, dom_id, part
+from ssgovern.server.api.http.console.site import Site
+from ssgovern.server.api.http.request import cookie_in
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

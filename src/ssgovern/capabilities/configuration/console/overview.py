@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import OverviewPart, Site, reasons
 from ssgovern.capabilities.configuration.console.searches import survey_of
 from ssgovern.capabilities.configuration.console.template_globals import config_url
 from ssgovern.errors import SsGovernError
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import OverviewPart, Site, reasons
 from ssgovern.wire.codec import key_from_wire
 
 

@@ -17,9 +17,6 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, key_of, query_of
-from ssgovern.api.http.console.rendering import Renderer, View
-from ssgovern.api.http.console.site import Page, SearchSource, Site, action_response, html
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console import listing, overview
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
@@ -57,6 +54,15 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
+from ssgovern.server.api.http.console.calls import (
+    ConsoleCall,
+    form_of,
+    is_granted,
+    key_of,
+    query_of,
+)
+from ssgovern.server.api.http.console.rendering import Renderer, View
+from ssgovern.server.api.http.console.site import Page, SearchSource, Site, action_response, html
 from ssgovern.service.access import person_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.capabilities.configuration.console.queries import ItemQueries
 from ssgovern.capabilities.configuration.content.difference import Diff
 from ssgovern.errors import SsGovernError
+from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.service.access import person_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -10,8 +10,6 @@ from functools import partial
 from typing import TypeVar
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.configuration.http import followers, items
 from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
 from ssgovern.capabilities.configuration.http.proposals import proposals_of
@@ -21,6 +19,8 @@ from ssgovern.capabilities.configuration.sdk.review import incomplete
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import Site
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 T = TypeVar("T")

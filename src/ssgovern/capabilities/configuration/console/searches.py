@@ -12,8 +12,6 @@ from functools import partial
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.site import SearchHit, Site, place_of
 from ssgovern.capabilities.configuration.console.template_globals import config_url
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
@@ -21,6 +19,8 @@ from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.site import SearchHit, Site, place_of
 from ssgovern.service.placement import ALL_SHARDS, mask_to_wire
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from urllib.parse import urlencode
 
-from ssgovern.api.http.console.rendering import Renderer, part
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.rendering import Renderer, part
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _NAMES_SHOWN = 5

@@ -15,9 +15,6 @@ from functools import partial
 
 from starlette.responses import Response
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.namespaces import ALL, has_right_in
-from ssgovern.api.http.console.site import Site, html
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.batches import (
     Batch,
@@ -40,6 +37,9 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.namespaces import ALL, has_right_in
+from ssgovern.server.api.http.console.site import Site, html
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"

@@ -6,7 +6,7 @@ from typing import Literal
 
 from pydantic import Field
 
-from ssgovern.api.http.bodies import Body
+from ssgovern.server.api.http.bodies import Body
 
 ConfigType = Literal["text", "json", "yaml", "toml", "properties", "xml"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 
 from ssgovern import limits
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.configuration.http import bodies
 from ssgovern.capabilities.configuration.http.items import item_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.request import ApiRequest
 
 
 async def followers(context: ApiContext, request: ApiRequest) -> Answer:

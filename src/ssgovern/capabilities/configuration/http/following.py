@@ -13,13 +13,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager
 
 from ssgovern import limits
-from ssgovern.api.http.answers import Answer, Stream
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.endpoints.following import follow
-from ssgovern.api.http.endpoints.watching import BEAT, BEAT_S, CHECK_INTERVAL_S, seconds_of
-from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
-from ssgovern.api.http.sse import event_bytes, failure
-from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, items, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, PRESENT
@@ -32,6 +25,13 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.endpoints.following import follow
+from ssgovern.server.api.http.endpoints.watching import BEAT, BEAT_S, CHECK_INTERVAL_S, seconds_of
+from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
+from ssgovern.server.api.http.sse import event_bytes, failure
+from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.service.changes import ChangeBatch, TopicDelta
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -10,10 +10,6 @@ from collections.abc import Sequence
 from typing import NamedTuple, cast
 
 from ssgovern import limits
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.problems import RefusedError
-from ssgovern.api.http.request import ApiRequest, wanted_revision, wants_absent
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.items_for import NEWEST, READ_SECRET, ItemsFor
@@ -22,6 +18,10 @@ from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.problems import RefusedError
+from ssgovern.server.api.http.request import ApiRequest, wanted_revision, wants_absent
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
-from ssgovern.api.http.parameters import ChangesQuery
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.http import (
     bodies,
@@ -15,6 +13,8 @@ from ssgovern.capabilities.configuration.http import (
     releases,
 )
 from ssgovern.errors import ErrorCode
+from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
+from ssgovern.server.api.http.parameters import ChangesQuery
 
 GROUP = f"{PREFIX}/namespaces/{{namespace}}/config/{{group}}"
 ITEM = f"{GROUP}/{{item}}"

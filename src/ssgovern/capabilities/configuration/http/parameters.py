@@ -7,9 +7,9 @@ from typing import Annotated
 from pydantic import Field
 
 from ssgovern import limits
-from ssgovern.api.http.parameters import Ask, Name, PageQuery, Query
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http.bodies import ConfigAudience, ConfigType
+from ssgovern.server.api.http.parameters import Ask, Name, PageQuery, Query
 
 
 class ConfigItemsQuery(PageQuery):

@@ -6,12 +6,12 @@ primaries.
 
 from __future__ import annotations
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of, text_of, version_body
 from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -12,6 +9,9 @@ from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.migrate.copies import DIGEST, SideInstance
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
@@ -30,6 +29,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Instance, ServiceKey, Status, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import native_pb2
 

@@ -16,10 +16,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.connection_leases import ConnectionLeases, Write, write_all
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
@@ -31,6 +27,10 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.connection_leases import ConnectionLeases, Write, write_all
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 # Java and Go clients register again within 3 s of reconnecting, Python clients within 30 s.

@@ -16,10 +16,10 @@ import math
 from collections import deque
 from collections.abc import Hashable, Sequence
 
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.tcp import TcpPort
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.tcp import TcpPort
 from ssgovern.wire.pb.peer_pb2 import PortLoad
 
 log = logging.getLogger("ssgovern.nacos")

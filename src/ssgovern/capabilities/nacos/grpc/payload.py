@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
-from ssgovern.api.foreign.http import parse_json
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.http2 import framed
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.foreign.http import parse_json
 from ssgovern.service.access import TOKEN_PREFIX
 from ssgovern.wire.handmade import varint
 

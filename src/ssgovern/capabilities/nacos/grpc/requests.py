@@ -10,10 +10,6 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.http import json_bytes
-from ssgovern.api.foreign.topic_cache import CacheFullError
-from ssgovern.api.http.problems import STATUSES
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
@@ -32,6 +28,10 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.http import json_bytes
+from ssgovern.server.api.foreign.topic_cache import CacheFullError
+from ssgovern.server.api.http.problems import STATUSES
 
 log = logging.getLogger("ssgovern.nacos")
 

@@ -16,8 +16,6 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.api.foreign.tcp import TcpConnection, TcpPort
-from ssgovern.api.read_queue import ReadQueue
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.followers import listening_client
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
@@ -30,6 +28,8 @@ from ssgovern.capabilities.nacos.grpc.subscriptions import NacosSubscriptions
 from ssgovern.capabilities.nacos.items import identity_of
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError, RemoteProtocolError
+from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
+from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.nacos")

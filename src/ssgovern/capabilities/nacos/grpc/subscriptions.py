@@ -15,9 +15,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.http import json_bytes
-from ssgovern.api.foreign.topic_cache import CachedServices
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.nacos import limits, service_settings
@@ -29,6 +26,9 @@ from ssgovern.capabilities.nacos.naming import ServiceSelection, has_unhealthy
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.http import json_bytes
+from ssgovern.server.api.foreign.topic_cache import CachedServices
 from ssgovern.wire.pb import applied_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")

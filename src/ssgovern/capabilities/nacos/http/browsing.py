@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 from ssgovern import limits
-from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits as nacos_limits
@@ -26,6 +25,7 @@ from ssgovern.capabilities.nacos.names import (
 )
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.http import Response
 
 T = TypeVar("T")
 

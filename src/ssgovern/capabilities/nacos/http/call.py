@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.http import JSON, Request, Response, json_bytes, text_response
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.http import JSON, Request, Response, json_bytes, text_response
 
 NO_RESOURCE, NO_INSTANCE, NO_SERVICE = 20004, 21003, 21008
 """Error codes of versions 2 and 3 of the Nacos API."""

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import TypeVar
 
 from ssgovern import limits
-from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.nacos import document
 from ssgovern.capabilities.nacos import limits as nacos_limits
@@ -22,6 +21,7 @@ from ssgovern.capabilities.nacos.service_settings import (
 )
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.http import Response
 
 T = TypeVar("T")
 

@@ -8,7 +8,6 @@ from functools import partial
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
-from ssgovern.api.foreign.http import TEXT, Response, text_response
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.nacos import limits as nacos_limits
@@ -26,6 +25,7 @@ from ssgovern.capabilities.nacos.items import (
 from ssgovern.capabilities.nacos.listening import changed_items, open_readable
 from ssgovern.capabilities.nacos.names import NacosNames, SpelledKey
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
+from ssgovern.server.api.foreign.http import TEXT, Response, text_response
 
 _WORD, _LINE = "\x02", "\x01"
 _EARLY_MS = 500

@@ -11,7 +11,6 @@ import re
 import uuid
 
 from ssgovern import limits
-from ssgovern.api.foreign.http import Response, json_bytes, parse_json
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http.browsing import is_shown, matches
@@ -19,6 +18,7 @@ from ssgovern.capabilities.nacos.http.call import NacosCall
 from ssgovern.capabilities.nacos.names import NAMESPACES_GROUP, PUBLIC
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.server.api.foreign.http import Response, json_bytes, parse_json
 
 _ID = re.compile(r"[\w-]{1,128}", re.ASCII)
 _QUOTA = 200

@@ -9,18 +9,6 @@ from functools import partial
 from http import HTTPStatus
 
 from ssgovern import limits
-from ssgovern.api.foreign import tickets
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.http import (
-    JSON,
-    Dialect,
-    Request,
-    Response,
-    Router,
-    json_bytes,
-    parse_pairs,
-    text_response,
-)
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos.fields import Fields, as_naming_v1
 from ssgovern.capabilities.nacos.http import browsing, catalogue, configs, namespaces, services
@@ -39,6 +27,18 @@ from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,
     UnauthenticatedError,
+)
+from ssgovern.server.api.foreign import tickets
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.http import (
+    JSON,
+    Dialect,
+    Request,
+    Response,
+    Router,
+    json_bytes,
+    parse_pairs,
+    text_response,
 )
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import Address, parse_address

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http.call import NO_INSTANCE, NacosCall, coded
 from ssgovern.capabilities.nacos.naming import no_instance, requested_change, selection_of
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.foreign.http import Response
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BEAT_OK, _BEAT_UNKNOWN = 10200, 20404

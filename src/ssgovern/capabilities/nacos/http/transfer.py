@@ -11,7 +11,6 @@ import io
 import json
 import zipfile
 
-from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.configuration.content.layouts import METADATA, METADATA_V1, Packed
 from ssgovern.capabilities.configuration.content.zips import (
     Archive,
@@ -33,6 +32,7 @@ from ssgovern.capabilities.nacos.items import (
 from ssgovern.capabilities.nacos.names import SpelledKey
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.http import Response
 
 _ABORT, _SKIP, _OVERWRITE = _POLICIES = "ABORT", "SKIP", "OVERWRITE"
 _EMPTY = 100005

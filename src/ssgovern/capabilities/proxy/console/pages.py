@@ -12,10 +12,6 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of, table_query_of
-from ssgovern.api.http.console.rendering import View, part, wrapped
-from ssgovern.api.http.console.site import Site, action_response, html
-from ssgovern.api.http.request import WANTED, note_changed
 from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
@@ -30,6 +26,10 @@ from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, table_query_of
+from ssgovern.server.api.http.console.rendering import View, part, wrapped
+from ssgovern.server.api.http.console.site import Site, action_response, html
+from ssgovern.server.api.http.request import WANTED, note_changed
 
 _RANGES = ("1m", "15m", "1h", "24h")
 _ROUTES_MAX = 300

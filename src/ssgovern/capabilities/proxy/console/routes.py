@@ -6,8 +6,8 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import Page, Site
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import Page, Site
 
 _ACTION = "/gateway/{namespace}/{group}/{service}/{action}"
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import groupby
 
-from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList
@@ -15,6 +14,7 @@ from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.charts import ChartMark, LineChart, Points, TimeAxis
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
+from ssgovern.server.api.http.console.site import Site
 
 _MARGIN_MS = 12 * limits.ROLLOUT_INTERVAL_MS
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import OverviewPart, Site, reasons
 from ssgovern.capabilities.rollouts.deployments.ledger import DeploymentLedger
 from ssgovern.capabilities.rollouts.deployments.model import Deployments
 from ssgovern.capabilities.telemetry.console.addresses import records_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model.instance import version_of
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import OverviewPart, Site, reasons
 
 _SHOWN_MS = 86_400_000
 

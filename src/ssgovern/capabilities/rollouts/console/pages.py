@@ -8,20 +8,6 @@ from functools import partial
 from markupsafe import Markup
 from starlette.responses import Response
 
-from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, key_of, number_of
-from ssgovern.api.http.console.rendering import View, wrapped
-from ssgovern.api.http.console.site import (
-    ItemRollout,
-    OverviewPart,
-    Page,
-    ServicePanel,
-    Site,
-    action_response,
-    html,
-    reasons,
-)
-from ssgovern.api.http.console.views import UNSTEERED, ServiceFlag, Steered
-from ssgovern.api.http.request import note_changed
 from ssgovern.capabilities.rollouts import bodies, verdicts, wording
 from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
@@ -33,6 +19,26 @@ from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duratio
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of
+from ssgovern.server.api.http.console.calls import (
+    ConsoleCall,
+    form_of,
+    is_granted,
+    key_of,
+    number_of,
+)
+from ssgovern.server.api.http.console.rendering import View, wrapped
+from ssgovern.server.api.http.console.site import (
+    ItemRollout,
+    OverviewPart,
+    Page,
+    ServicePanel,
+    Site,
+    action_response,
+    html,
+    reasons,
+)
+from ssgovern.server.api.http.console.views import UNSTEERED, ServiceFlag, Steered
+from ssgovern.server.api.http.request import note_changed
 
 _SERVICE = "/rollouts/{namespace}/{group}/{service}"
 _SHOWN_MS = 3_600_000

@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments import model
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
@@ -23,6 +22,7 @@ from ssgovern.capabilities.rollouts.starting import instances_of
 from ssgovern.capabilities.rollouts.transitions import aligned
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.cluster_client import ClusterClient
 
 _logger = logging.getLogger("ssgovern.rollouts")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension, ServiceTab
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.console.texts import TEXTS
 from ssgovern.capability import LazyModule
+from ssgovern.server.api.http.console.extensions import ConsoleExtension, ServiceTab
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.rules.console.routes

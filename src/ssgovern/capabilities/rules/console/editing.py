@@ -17,9 +17,6 @@ from urllib.parse import quote, unquote
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted
-from ssgovern.api.http.console.site import Site, action_response, html
-from ssgovern.api.http.request import WANTED, note_changed
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.items_for import PUBLISH
@@ -42,6 +39,9 @@ from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
 )
+from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, is_granted
+from ssgovern.server.api.http.console.site import Site, action_response, html
+from ssgovern.server.api.http.request import WANTED, note_changed
 
 _ASKER = "console"
 _FIELDS_MAX = 100

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import SearchHit, Site, place_of
 from ssgovern.capabilities.configuration.console.searches import find_restricted
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
@@ -13,6 +11,8 @@ from ssgovern.capabilities.rules.language.items import MARK, DocumentName
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach
 from ssgovern.model.topics import topic_of
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import SearchHit, Site, place_of
 from ssgovern.wire.codec import key_from_wire, reach_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

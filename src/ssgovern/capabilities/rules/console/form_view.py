@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern.api.http.console.rendering import Renderer, part
 from ssgovern.capabilities.rules.console import forms
 from ssgovern.capabilities.rules.console.field_texts import TEXTS
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS, RuleField
@@ -13,6 +12,7 @@ from ssgovern.capabilities.rules.console.queries import RuleQueries
 from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.server.api.http.console.rendering import Renderer, part
 
 _OF_TELEMETRY = ("routes", "receivers")
 """The page fetches these by itself, so that a slow collector does not delay the form."""

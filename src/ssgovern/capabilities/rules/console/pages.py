@@ -7,9 +7,6 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of, is_granted, key_of, table_query_of
-from ssgovern.api.http.console.rendering import View, add_list, dom_id
-from ssgovern.api.http.console.site import Site, html
 from ssgovern.capabilities.rules.console import rows
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.routes import rules_url
@@ -19,6 +16,15 @@ from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, KINDS
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.server.api.http.console.calls import (
+    ConsoleCall,
+    form_of,
+    is_granted,
+    key_of,
+    table_query_of,
+)
+from ssgovern.server.api.http.console.rendering import View, add_list, dom_id
+from ssgovern.server.api.http.console.site import Site, html
 
 _CALL_BYTES_MAX = 16 << 10
 _CALL_FIELDS = ("caller", "method", "path", "rpc", "ip", "lane")

@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from itertools import islice
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.configuration.console.queries import (
     of_proposals,
     of_versions,
@@ -35,6 +33,8 @@ from ssgovern.capabilities.rules.store import (
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.model.instance import version_of
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import Site
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _VERSIONS_FRESH_S = 2.0

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from ssgovern.api.http.console.rendering import Renderer, part
-from ssgovern.api.http.console.site import Page, SearchSource, Site
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.rendering import Renderer, part
+from ssgovern.server.api.http.console.site import Page, SearchSource, Site
 
 _SERVICE = "/rules/{namespace}/{group}/{service}"
 

@@ -6,9 +6,6 @@ from collections.abc import Iterable
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -26,6 +23,9 @@ from ssgovern.capabilities.rules.http import bodies
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.store import RuleStore, audited_change
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.service.access import Principal
 
 

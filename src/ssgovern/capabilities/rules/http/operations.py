@@ -8,13 +8,20 @@ from __future__ import annotations
 
 from importlib import import_module
 
-from ssgovern.api.http.answers import Answer, Stream
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, SERVICE, Handle, Operation
-from ssgovern.api.http.request import ApiRequest
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.errors import ErrorCode
+from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import (
+    CHANGING,
+    FORWARDED,
+    PREFIX,
+    SERVICE,
+    Handle,
+    Operation,
+)
+from ssgovern.server.api.http.request import ApiRequest
 
 
 def _lazily(name: str) -> Handle:

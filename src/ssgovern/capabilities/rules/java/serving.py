@@ -14,9 +14,6 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from ssgovern import limits
-from ssgovern.api.foreign.callers import Caller
-from ssgovern.api.foreign.context import ProtocolContext
-from ssgovern.api.foreign.derived import DerivedContent
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
@@ -25,6 +22,9 @@ from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource,
 from ssgovern.client.following.watch import Target
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.derived import DerivedContent
 
 _logger = logging.getLogger("ssgovern.rules")
 

@@ -12,7 +12,6 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -23,6 +22,7 @@ from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.client.following.watch import Target
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 

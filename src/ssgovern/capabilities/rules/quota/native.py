@@ -10,8 +10,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.rules.quota.service import LimitSide, QuotaService
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.pb import quota_pb2
 
 _RIGHTS: dict[LimitSide, str] = {"callee": "register", "caller": "read"}

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import partial
 from urllib.parse import urlencode
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.rendering import View, age
-from ssgovern.api.http.console.site import OverviewPart, Page, Site, reasons
 from ssgovern.capabilities.sites import status
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.rendering import View, age
+from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, reasons
 
 
 def add(site: Site) -> None:

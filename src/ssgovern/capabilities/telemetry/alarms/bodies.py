@@ -6,7 +6,6 @@ from typing import Annotated, Literal, get_args
 
 from pydantic import Field
 
-from ssgovern.api.http.parameters import Ask, Name, Query
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
@@ -21,6 +20,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
 from ssgovern.model import DEFAULT_NAMESPACE, SHARDS, ShardId
+from ssgovern.server.api.http.parameters import Ask, Name, Query
 
 COMMENT_CHARS_MAX = 200
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.configuration.console.template_globals import config_url
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
@@ -32,6 +31,7 @@ from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.errors import UnavailableError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.service.placement import check_holds, mask_of
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.capability import request_to

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
-from ssgovern.api.http.request import WHO, ApiRequest
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
 from ssgovern.errors import ErrorCode
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
+from ssgovern.server.api.http.request import WHO, ApiRequest
 from ssgovern.service.access import Principal
 
 _ALARMS = f"{PREFIX}/alarms"

@@ -10,7 +10,6 @@ from typing import Any, TypeVar
 from pydantic import BaseModel, ValidationError
 
 from ssgovern import limits
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.alarms import ALARM_MARK, LEDGER, SWITCH_MARK, bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence, Notice
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
@@ -18,6 +17,7 @@ from ssgovern.capabilities.telemetry.service import as_final
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import split_group, topic_of
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire

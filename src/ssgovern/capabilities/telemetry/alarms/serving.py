@@ -12,7 +12,6 @@ from functools import lru_cache
 
 from pydantic import ValidationError
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import LEDGER, NOTICES, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.items import change_record, read_item, read_record
@@ -38,6 +37,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
+from ssgovern.server.api.cluster_client import ClusterClient
 
 SILENCING = "write"
 """The right needed to silence an alarm."""

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pydantic import Field
 
-from ssgovern.api.http.parameters import Name, Query
 from ssgovern.capabilities.telemetry.answers import TelemetryBody
 from ssgovern.capabilities.telemetry.changes import limits
 from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.server.api.http.parameters import Name, Query
 
 if TYPE_CHECKING:
-    from ssgovern.api.cluster_client import ClusterClient
+    from ssgovern.server.api.cluster_client import ClusterClient
     from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
 
 

@@ -16,8 +16,6 @@ from types import MappingProxyType
 from typing import Any
 
 from ssgovern import limits as node_limits
-from ssgovern.api.cluster_client import ClusterClient
-from ssgovern.api.http.console.rendering import service_url
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.alarms.wording import span_text
 from ssgovern.capabilities.telemetry.answers import MissingCollector
@@ -39,6 +37,8 @@ from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQu
 from ssgovern.client.operating.observed import Event, EventFilter, EventKind
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.model.copies import home_site
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.http.console.rendering import service_url
 
 AskTelemetry = Callable[[TelemetryQuery[Any]], Awaitable[Any]]
 

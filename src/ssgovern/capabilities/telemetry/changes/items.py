@@ -12,7 +12,6 @@ from typing import Annotated
 
 from pydantic import Field
 
-from ssgovern.api.http.console.rendering import part
 from ssgovern.capabilities.configuration.item import CONFIG, Item
 from ssgovern.capabilities.rules.language.items import NAMESPACE_WIDE, DocumentName
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
@@ -26,6 +25,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 from ssgovern.capability import with_component
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.topics import SCHEMA, split_group
+from ssgovern.server.api.http.console.rendering import part
 from ssgovern.service.placement import check_holds, mask_of
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from pydantic import ValidationError
 
-from ssgovern.api.cluster_client import ClusterClient
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.telemetry.answers import CallEdge
 from ssgovern.capabilities.telemetry.changes import instances, limits
@@ -35,6 +34,7 @@ from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import telemetry_pb2 as pb

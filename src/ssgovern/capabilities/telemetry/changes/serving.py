@@ -12,17 +12,17 @@ from typing import Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.operation import FORWARDED, PREFIX, Operation
-from ssgovern.api.http.request import WHO, ApiRequest
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery, SystemChanges
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.subscribed import clients_here
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.limits import FRAME_BODY_BYTES_MAX
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.operation import FORWARDED, PREFIX, Operation
+from ssgovern.server.api.http.request import WHO, ApiRequest
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import telemetry_pb2 as pb

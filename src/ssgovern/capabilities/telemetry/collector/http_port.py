@@ -12,11 +12,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from google.protobuf.json_format import MessageToJson
 from starlette.types import Receive, Scope, Send
 
-from ssgovern.api.foreign.http import JSON, Response, json_bytes, text_response
-from ssgovern.api.http.listening import ListenerLeft
-from ssgovern.api.http.port.proxies import is_of_browser
-from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
-from ssgovern.api.http.request import headers_of
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.collector.federation import Federation
 from ssgovern.capabilities.telemetry.collector.intake import Intake
@@ -44,6 +39,11 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.server.api.foreign.http import JSON, Response, json_bytes, text_response
+from ssgovern.server.api.http.listening import ListenerLeft
+from ssgovern.server.api.http.port.proxies import is_of_browser
+from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
+from ssgovern.server.api.http.request import headers_of
 from ssgovern.wire.pb.otlp_views_pb2 import RpcStatusView
 
 log = logging.getLogger("ssgovern.telemetry")

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.running import CollectorAlarms
 from ssgovern.capabilities.telemetry.answers import CollectorState
@@ -46,6 +45,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.container import check_writable, memory_bytes_max
 from ssgovern.runtime.process import resident_bytes
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.version import __version__

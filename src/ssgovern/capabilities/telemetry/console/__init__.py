@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension, MenuEntry, ServiceTab
 from ssgovern.capabilities.telemetry.console import (
     alarm_texts,
     frame_texts,
@@ -25,6 +24,7 @@ from ssgovern.capabilities.telemetry.console.texts import TEXTS
 from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capability import LazyModule
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.extensions import ConsoleExtension, MenuEntry, ServiceTab
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.console.formats

@@ -8,9 +8,6 @@ from functools import partial
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, form_of
-from ssgovern.api.http.console.site import Site, action_response
-from ssgovern.api.http.request import give_time, note_changed
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
@@ -23,6 +20,9 @@ from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPa
 from ssgovern.capabilities.telemetry.console.one_alarm import may, operations_of
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import check_name
+from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.server.api.http.console.site import Site, action_response
+from ssgovern.server.api.http.request import give_time, note_changed
 
 _SECTIONS = ("problems", "alarms", "history", "rules", "receivers", "silences")
 _DURATIONS_MS = {"1h": 3_600_000, "6h": 21_600_000, "24h": 86_400_000, "7d": 604_800_000}

@@ -11,14 +11,14 @@ from typing import Literal
 
 from markupsafe import Markup
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import ServicePanel, Site
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import ServicePanel, Site
 
 _RANGES = ("1m", "30d")
 _NAMES_MAX = 300

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 from markupsafe import Markup
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.site import ServicePanel, Site
 from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery, SystemChanges
 from ssgovern.capabilities.telemetry.console.addresses import CHANGES, TimeWindow
 from ssgovern.capabilities.telemetry.console.charts import ChartMark
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.site import ServicePanel, Site
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.telemetry.changes.listing import ChangeRights

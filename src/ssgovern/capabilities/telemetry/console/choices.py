@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import Site, html
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.one_alarm import operations_of
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import Site, html
 
 _ROUTES_MAX = 100
 

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.namespaces import has_right_in
-from ssgovern.api.http.console.site import SearchHit, SearchSource, Site
 from ssgovern.capabilities.telemetry.console.addresses import HOME, service_path, url
 from ssgovern.capabilities.telemetry.console.frame import TABS
 from ssgovern.capabilities.telemetry.console.overview import called_services
@@ -14,6 +11,9 @@ from ssgovern.capabilities.telemetry.console.records import trace_id_in
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import TraceQuery
 from ssgovern.errors import SsGovernError, UnavailableError
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.namespaces import has_right_in
+from ssgovern.server.api.http.console.site import SearchHit, SearchSource, Site
 
 _RECORDS = "telemetry-read"
 

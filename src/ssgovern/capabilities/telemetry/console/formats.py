@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http.console.rendering import Renderer, size, span
-from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.capabilities.telemetry.answers import CallFigures
 from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, PageAddress, around
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
 from ssgovern.capabilities.telemetry.log_text import without_colours
 from ssgovern.capabilities.telemetry.search import SearchTerm, terms_of
+from ssgovern.server.api.http.console.rendering import Renderer, size, span
+from ssgovern.server.api.http.console.texts import TEXTS
 
 NOTHING = "–"
 

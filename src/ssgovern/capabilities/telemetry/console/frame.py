@@ -14,9 +14,6 @@ from typing import Any, NamedTuple, TypeVar
 
 from markupsafe import Markup
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.rendering import View, wrapped
-from ssgovern.api.http.console.site import Page, Site
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.console.addresses import (
@@ -36,6 +33,9 @@ from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.limits import NAME_CHARS_MAX
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.rendering import View, wrapped
+from ssgovern.server.api.http.console.site import Page, Site
 
 A = TypeVar("A", bound=TelemetryAnswer)
 

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.answers import CollectorList
 from ssgovern.capabilities.telemetry.console.bounds import ITEM, NamespaceBounds, read_bounds
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
@@ -16,6 +14,8 @@ from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Reach
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.site import Site
 
 _BOUNDS_BYTES_MAX = 64 << 10
 _USUAL_ADDRESS = "127.0.0.1:4318"

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
@@ -30,6 +28,8 @@ from ssgovern.capabilities.telemetry.console.metrics import charts_of_metric
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import Reach
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import Site
 
 _EVENTS_SHOWN = 20
 _GROUPS_MAX = 100

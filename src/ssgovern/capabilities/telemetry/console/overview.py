@@ -16,9 +16,6 @@ from typing import NamedTuple, TypeVar
 from markupsafe import Markup
 from starlette.responses import Response
 
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.site import OverviewPart, ServicePanel, Site
-from ssgovern.api.http.console.views import ServiceFlag
 from ssgovern.capabilities.telemetry.alarms.bodies import ShownAlarm
 from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
@@ -48,6 +45,9 @@ from ssgovern.capabilities.telemetry.service import lacks_collector, visible_in
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.site import OverviewPart, ServicePanel, Site
+from ssgovern.server.api.http.console.views import ServiceFlag
 
 T = TypeVar("T")
 

@@ -7,9 +7,6 @@ from functools import partial
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.api.http.console.rendering import part
-from ssgovern.api.http.console.site import Site
 from ssgovern.capabilities.telemetry.console import (
     alarms,
     beside,
@@ -34,6 +31,9 @@ from ssgovern.capabilities.telemetry.console.addresses import (
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
 from ssgovern.capabilities.telemetry.console.lookups import collector_facts
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.rendering import part
+from ssgovern.server.api.http.console.site import Site
 
 _HOUR_FIRST = ("1h", "15m", "6h", "24h", "7d")
 _DAY_FIRST = ("24h", "15m", "1h", "6h", "7d")

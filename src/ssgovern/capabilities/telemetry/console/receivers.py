@@ -8,9 +8,6 @@ from functools import partial
 
 from starlette.responses import Response
 
-from ssgovern.api.http.console.calls import ConsoleCall, form_of
-from ssgovern.api.http.console.site import Site, action_response, html
-from ssgovern.api.http.request import WANTED, give_time, note_changed
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.added_receivers import check_receiver
@@ -18,6 +15,9 @@ from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.console.addresses import HOME
 from ssgovern.capabilities.telemetry.console.one_alarm import operations_of
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.server.api.http.console.site import Site, action_response, html
+from ssgovern.server.api.http.request import WANTED, give_time, note_changed
 
 _TYPES = ("webhook", "slack", "dingtalk", "feishu", "wecom", "email", "alertmanager")
 _NAME = re.compile(r"\w[\w.@-]{0,63}")

@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from markupsafe import Markup
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.api.http.console.site import ServicePanel, Site
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import (
@@ -34,6 +32,8 @@ from ssgovern.capabilities.telemetry.rule_counts import (
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.site import ServicePanel, Site
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.rules.language.model import RuleDocument

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
@@ -37,6 +36,7 @@ from ssgovern.capabilities.telemetry.queries import (
 from ssgovern.capabilities.telemetry.rule_counts import INBOUND
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall
 
 SECTIONS = (
     "unmeasured",

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.api.http.console.extensions import ConsoleExtension
 from ssgovern.capabilities.transactions.console.texts import TEXTS
 from ssgovern.capability import LazyModule
+from ssgovern.server.api.http.console.extensions import ConsoleExtension
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.transactions.console.pages

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 
-from ssgovern.api.http.port.auth import SIGN_ON_PATH, Gate
-from ssgovern.api.http.sign_on.flow import CALLBACK_PATH, SignOn
-from ssgovern.api.http.sign_on.people import open_to_everyone
-from ssgovern.api.http.sign_on.provider import Provider
 from ssgovern.core.controller.access import User
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.runtime import Runtime
+from ssgovern.server.api.http.port.auth import SIGN_ON_PATH, Gate
+from ssgovern.server.api.http.sign_on.flow import CALLBACK_PATH, SignOn
+from ssgovern.server.api.http.sign_on.people import open_to_everyone
+from ssgovern.server.api.http.sign_on.provider import Provider
 from ssgovern.server.node.access.commands import AccessCommands
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.values import roles_by_group

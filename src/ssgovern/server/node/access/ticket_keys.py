@@ -16,10 +16,10 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 
-from ssgovern.api.foreign.tickets import LIFE_MS_MAX, NO_KEY
 from ssgovern.core.storage.files import create_durably
 from ssgovern.errors import ConfigError, DiskFullError
 from ssgovern.runtime import Disk, Runtime
+from ssgovern.server.api.foreign.tickets import LIFE_MS_MAX, NO_KEY
 
 log = logging.getLogger("ssgovern.node")
 

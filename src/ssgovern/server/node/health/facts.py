@@ -24,7 +24,7 @@ from ssgovern.wire.pb import health_pb2 as pb
 from ssgovern.wire.pb import native_pb2
 
 if TYPE_CHECKING:
-    from ssgovern.api.native.server import NativeServer
+    from ssgovern.server.api.native.server import NativeServer
     from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets
     from ssgovern.server.node.metrics.histogram import Histogram
     from ssgovern.server.node.tls.ports import NodeTls

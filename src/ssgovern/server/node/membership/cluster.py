@@ -14,8 +14,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ssgovern import limits
-from ssgovern.api.native.peer import PeerAcceptor
-from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_entries
 from ssgovern.core.controller.access import AccessState
 from ssgovern.core.controller.nodes import NodeRegistration
@@ -32,6 +30,8 @@ from ssgovern.model import (
 )
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.native.peer import PeerAcceptor
+from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.setup import check_set_up
 from ssgovern.server.node.candidate.candidate import Candidate

@@ -15,7 +15,6 @@ from support.waiting import until
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.api.native import capabilities
 from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.metrics import families
@@ -26,6 +25,7 @@ from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimiter, SharedL
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.server.api.native import capabilities
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import quota_pb2 as pb
 

@@ -1,0 +1,549 @@
+"""A node's copy of the topics that its foreign clients read, wherever their shards are.
+
+A copy is an ordinary subscription of the node's cluster client. It starts with the first read of a
+topic or group and ends when no client has used it for a while. Callers check access rights.
+
+Invariants: a copy never reverts to an older state; an outage never empties a copy, so reads
+continue in a partition; a read that follows a write through this node includes that write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import logging
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, Generic, TypeAlias, TypeVar, cast
+
+from google.protobuf.message import Message
+
+from ssgovern import limits
+from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.client.following.view import DocumentView
+from ssgovern.client.following.watch import Target
+from ssgovern.client.following.watches import Watches
+from ssgovern.client.values import Change
+from ssgovern.errors import OverloadedError, UnavailableError
+from ssgovern.model import LogPosition, Pattern, ServiceKey, check_name, valid_key
+from ssgovern.model.topics import topic_of
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.foreign.own_shards import own_topics
+from ssgovern.server.api.http.backend import Backend
+from ssgovern.wire.pb import configuration_pb2, model_pb2
+
+_logger = logging.getLogger("ssgovern.node")
+
+M = TypeVar("M", bound=Message)
+
+OnChange: TypeAlias = Callable[[ServiceKey, list[M], list[M]], None]
+"""Receives a key, its added or changed documents, and its removed ones. Must not raise."""
+
+
+class TopicCopy(DocumentView, Generic[M]):
+    """This node's up-to-date copy of one topic. Each kind of topic is a subclass.
+
+    The documents are kept encoded, including the fields that only a foreign protocol knows.
+    """
+
+    __slots__ = ("_pushed_revision", "rendered", "revision")
+
+    message: type[M]
+    capability: ClassVar[str]
+    """The capability that owns the topics; empty for services."""
+    plural: ClassVar[str]
+    """The word for the topics in an error message."""
+
+    def __init__(self, key: ServiceKey) -> None:
+        super().__init__(key)
+        self.revision = 0
+        """The shard revision of the last change, which is the same on every node.
+
+        If the topic has been empty for a long time, this revision may be later than its last
+        change.
+        """
+        self.rendered: dict[object, Any] = {}
+        """A cache of encoded responses, cleared on every change. Callers must limit its size."""
+        self._pushed_revision = 0
+
+    @classmethod
+    def topic(cls, key: ServiceKey) -> ServiceKey:
+        """Return the topic that holds the documents of a key."""
+        return topic_of(cls.capability, key) if cls.capability else key
+
+    @classmethod
+    def decoded(cls, documents: Iterable[ReceivedDocument]) -> list[M]:
+        """Decode documents of this kind."""
+        return [cls.message.FromString(each.encoded) for each in documents]
+
+    def messages(self) -> list[M]:
+        """Decode the documents, in the order of their ids."""
+        return self.decoded(self.documents)
+
+    def find(self, document_id: str) -> M | None:
+        """Decode one document, if it exists."""
+        found = self._by_id.get(document_id)
+        return None if found is None else self.message.FromString(found.encoded)
+
+    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[ReceivedDocument]:
+        """Note the topic's revision from a push, and pair each document with its id."""
+        self._pushed_revision = service_revision
+        return super().read(encoded, service_revision)
+
+    def _moved(
+        self,
+        position: LogPosition,
+        added: list[ReceivedDocument],
+        changed: list[ReceivedDocument],
+        removed: list[ReceivedDocument],
+    ) -> Change[ReceivedDocument] | None:
+        self.revision = max(self.revision, self._pushed_revision or position.revision)
+        self.rendered.clear()
+        return super()._moved(position, added, changed, removed)
+
+
+class ServiceCopy(TopicCopy[model_pb2.Instance]):
+    """The instances of a service."""
+
+    __slots__ = ()
+    message, capability, plural = model_pb2.Instance, "", "services"
+
+
+class ItemCopy(TopicCopy[configuration_pb2.ConfigVersion]):
+    """The pushed versions of a configuration item. They lack long and secret contents."""
+
+    __slots__ = ()
+    message, capability, plural = configuration_pb2.ConfigVersion, "config", "items"
+
+
+class ChangeClock:
+    """Issues change numbers that are comparable across shards, unlike revisions.
+
+    This is a hybrid logical clock that counts milliseconds. It never falls below a number that this
+    node has issued or observed. The clocks of two nodes differ by about as much as their wall
+    clocks do.
+    """
+
+    def __init__(self, wall_ms: Callable[[], int]) -> None:
+        self._wall_ms = wall_ms
+        self._last = 0
+
+    def now(self) -> int:
+        """Return the clock's current number, for a response. No change so far has a higher one."""
+        self._last = max(self._last, self._wall_ms())
+        return self._last
+
+    def tick(self) -> int:
+        """Return the number for a new change, which is higher than every earlier number."""
+        self._last = max(self._last + 1, self._wall_ms())
+        return self._last
+
+    def observe(self, number: int) -> bool:
+        """Advance the clock to a number that a client got from another node.
+
+        If the number is too far ahead, leave the clock unchanged and return False.
+        """
+        if number > max(self._last, self._wall_ms() + limits.FOREIGN_CLOCK_AHEAD_MS):
+            return False
+        self._last = max(self._last, number)
+        return True
+
+
+class CachedTopic(Generic[M]):
+    """The subscription to one topic or group. It lasts while it has listeners or observers.
+
+    A failed subscription (`watch.error`) stays failed: open its target again to get a new one.
+    """
+
+    def __init__(
+        self,
+        target: Target,
+        kind: type[TopicCopy[M]],
+        watches: Watches,
+        clock: ChangeClock,
+        node: Backend | None,
+    ) -> None:
+        self._node = node
+        self._opened_s = asyncio.get_running_loop().time()
+        self.target = target
+        self.changed_at = clock.tick()
+        """The `ChangeClock` number of the last change, or of the subscription's start."""
+        self.listeners: dict[OnChange[M], None] = {}
+        """Called with every change. Callers add and remove their listeners directly."""
+        self.observers: dict[Callable[[], None], None] = {}
+        """Called after every change, and when the subscription fails. They must not raise."""
+        self.on_dropped: list[Callable[[], None]] = []
+        """Called when the cache ends or replaces the subscription."""
+        self.used_s = 0.0
+        self.readers: dict[str, dict[str, None]] = {}
+        """The ports whose clients have read each name; under "", those that were given all."""
+        self.writes_shown = 0
+        """How many writes the cache had noted when the copy was last found to lack none."""
+        self._kind = kind
+        self._clock = clock
+        followed: Target
+        if isinstance(target, Pattern):
+            followed = Pattern(
+                *kind.topic(ServiceKey(target.namespace, target.group, target.prefix))
+            )
+        else:
+            followed = kind.topic(target)
+        self.watches, self.watch = watches, watches.open(followed, self)
+        # The client of `watches` makes only views of the class `kind`.
+        self._copies = cast("dict[ServiceKey, TopicCopy[M]]", self.watch.views)
+
+    def __repr__(self) -> str:
+        return f"<CachedTopic {self.watch.target} observers={len(self.observers)}>"
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether a listener, an observer or a waiting request depends on the subscription."""
+        return bool(self.listeners or self.observers)
+
+    async def load(self) -> None:
+        """Wait for the first complete copy. Raises UnavailableError or the subscription's error."""
+        watch, node = self.watch, self._node
+        if not watch.is_loaded and node is not None:
+            if not node.fitness.is_alone:
+                await self._settle(self._opened_s + limits.FOREIGN_OWN_SHARDS_AFTER_MS / 1000.0)
+            self._maybe_preload(node)
+        if not watch.is_loaded:
+            await self._settle(asyncio.get_running_loop().time() + limits.FOREIGN_LOAD_MS / 1000.0)
+        if watch.error is not None or not watch.is_loaded:
+            raise watch.error or UnavailableError(f"no copy of {self.target} is reachable")
+
+    def _maybe_preload(self, node: Backend) -> None:
+        if self.watch.is_loaded or self.watch.error is not None:
+            return
+        if (own := own_topics(node.registry, self.watch.target)) is None:
+            node.fitness.check_not_alone()
+        else:
+            self.watches.preload(self.watch, own)
+
+    async def _settle(self, until_s: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(until_s):
+                await self.watch.settled.wait()
+
+    def copy_of(self, key: ServiceKey) -> TopicCopy[M]:
+        """Return the copy of one of the subscribed topics; it is empty if there is none."""
+        topic = self._kind.topic(key)
+        return self._copies.get(topic) or self._kind(topic)
+
+    def copies(self) -> Iterator[TopicCopy[M]]:
+        """Yield the topics that have documents. Do not await while iterating."""
+        return (each for each in self._copies.values() if not each.is_empty)
+
+    async def changed(self) -> None:
+        """Wait for the next change, or the end of the subscription. The caller sets the timeout."""
+        waiter = asyncio.get_running_loop().create_future()
+
+        def wake() -> None:
+            if not waiter.done():
+                waiter.set_result(None)
+
+        self.observers[wake] = None
+        try:
+            await waiter
+        finally:
+            del self.observers[wake]
+
+    def notify(self) -> None:
+        """Call the observers."""
+        for observer in list(self.observers):
+            observer()
+
+    def on_change(self, change: Change[ReceivedDocument]) -> None:
+        """Notify listeners and observers."""
+        self.changed_at = self._clock.tick()
+        key = ServiceKey(self.target.namespace, self.target.group, change.service)
+        if change.removed and self.copy_of(key).is_empty:
+            self.readers.pop(key.service, None)
+        if self.listeners:
+            upserted = self._kind.decoded(change.added + change.changed)
+            removed = self._kind.decoded(change.removed)
+            for listener in list(self.listeners):
+                listener(key, upserted, removed)
+        self.notify()
+
+    def on_ended(self) -> None:
+        """Notify the observers of the failure."""
+        self.notify()
+
+
+class CacheFullError(OverloadedError):
+    """The node cannot follow another topic, though another node may."""
+
+
+@dataclass(slots=True)
+class _Room:
+    """The counts that limit a cache, which its views for the ports share."""
+
+    by_client: dict[Watches, int] = field(default_factory=dict)
+    """The number of subscriptions of each of the node's own clients."""
+    groups: int = 0
+    is_full: bool = False
+    """Whether all subscriptions were found in use during this turn of the loop."""
+    logged_s: float = -math.inf
+
+    def on_next_turn(self) -> None:
+        self.is_full = False
+
+
+class TopicCache(Generic[M]):
+    """The subscriptions to one kind of topic, which all protocols of a node share.
+
+    Its keys are plain: those of items lack the prefix of their topics.
+    """
+
+    def __init__(
+        self,
+        cluster_client: ClusterClient,
+        kind: type[TopicCopy[M]],
+        wall_ms: Callable[[], int],
+        followed_max: int = limits.FOREIGN_FOLLOWED_DEFAULT,
+        node: Backend | None = None,
+    ) -> None:
+        """The shards of `node` supply a first copy if the cluster does not."""
+        self._node = node
+        self.clock = ChangeClock(wall_ms)
+        self._cluster_client = cluster_client
+        self._kind = kind
+        self._loop = asyncio.get_running_loop()
+        self._followed_max = followed_max
+        self._room = _Room()
+        self._topics: OrderedDict[Target, CachedTopic[M]] = OrderedDict()
+        """The subscriptions, with the least recently used first."""
+        self._written: OrderedDict[ServiceKey, tuple[int, float]] = OrderedDict()
+        """For each key recently written through this node: (revision, deadline).
+
+        Until the deadline, reads wait for the copy to reach that revision.
+        """
+        self._writes_noted = [0]
+        """One number, in a list so that `for_port` shares it."""
+        self._port = ""
+
+    def for_port(self, port: str) -> TopicCache[M]:
+        """Return the same cache, for the reads of one port's clients."""
+        view = copy.copy(self)
+        view._port = port
+        return view
+
+    def ports_of(self, key: ServiceKey) -> list[str]:
+        """Return the ports whose clients have recently read or follow a topic."""
+        found = self._topics.get(key), self._topics.get(Pattern(key.namespace, key.group, ""))
+        readers = [e.readers.get(name, {}) for e in found if e for name in ("", key.service)]
+        return sorted({port for each in readers for port in each} - {""})
+
+    def note_reader(self, topic: CachedTopic[M], name: str = "") -> None:
+        """Record that a client of this port was given a subscription's topics, or the named one."""
+        topic.readers.setdefault(name, {})[self._port] = None
+
+    def render_again(self, key: ServiceKey) -> None:
+        """Drop a topic's cached responses and call its listeners, though no document changed."""
+        if (group := self._topics.get(Pattern(key.namespace, key.group, ""))) is not None:
+            group.copy_of(key).rendered.clear()
+        if (own := self._topics.get(key)) is not None:
+            own.copy_of(key).rendered.clear()
+            for listener in list(own.listeners):
+                listener(key, [], [])
+
+    def __len__(self) -> int:
+        return len(self._topics)
+
+    # --- reading ---------------------------------------------------------------------------
+
+    async def read(self, key: ServiceKey) -> TopicCopy[M]:
+        """Return a copy, valid until the caller's next await. Raises as `follow` does."""
+        return self.peek(key) or (await self.follow(key)).copy_of(key)
+
+    def peek(self, key: ServiceKey) -> TopicCopy[M] | None:
+        """Return a copy without waiting.
+
+        Returns None if the copy is not loaded, or does not yet show a recent write through this
+        node.
+        """
+        found = self._topics.get(key) or self._topics.get(Pattern(key.namespace, key.group, ""))
+        if found is None or not found.watch.is_loaded or found.watch.error is not None:
+            return None
+        self._use(found)
+        held = found.copy_of(key)
+        if not held.is_empty:
+            self.note_reader(found, key.service)
+        return None if self._lacks_write(found, key) else held
+
+    async def group(self, namespace: str, group: str) -> CachedTopic[M]:
+        """Follow all topics of a group. Raises as `follow` does."""
+        return await self.follow(Pattern(namespace, group, ""))
+
+    async def follow(self, target: Target) -> CachedTopic[M]:
+        """Return the subscription to a target once it is ready. Raises as `open` and `ready` do."""
+        found = await self.open(target)
+        await self.ready(found)
+        return found
+
+    async def open(self, target: Target) -> CachedTopic[M]:
+        """Subscribe to a target if necessary, without waiting, so that many can load at once.
+
+        Raises InvalidArgumentError for an invalid name, and CacheFullError.
+        """
+        found = self._topics.get(target)
+        if found is None or found.watch.error is not None:
+            found = await self._subscribe(target)
+        self._use(found)
+        if not isinstance(target, Pattern):
+            self.note_reader(found)
+        return found
+
+    async def _subscribe(self, target: Target) -> CachedTopic[M]:
+        by_client, most = self._room.by_client, limits.FOREIGN_FOLLOWED_PER_CLIENT_MAX
+        while (watches := next((each for each, n in by_client.items() if n < most), None)) is None:
+            by_client.setdefault(await self._cluster_client.watches(self._kind, len(by_client)), 0)
+        # Look again, because another request may have subscribed during the wait.
+        found = self._topics.get(target)
+        if found is None:
+            _check_target(target)
+            self._make_room(target)
+        elif found.watch.error is None:
+            return found
+        else:
+            self._drop(found)
+        found = self._topics[target] = CachedTopic(
+            target, self._kind, watches, self.clock, self._node
+        )
+        self._count(found, 1)
+        return found
+
+    async def ready(self, topic: CachedTopic[M]) -> None:
+        """Wait until a subscription has loaded, and a little for this node's own writes.
+
+        Raises as `CachedTopic.load` does. `peek` shows whether a write is still missing.
+        """
+        await topic.load()
+        if topic.writes_shown != self._writes_noted[0]:
+            await self._await_writes(topic)
+
+    # --- reading one's own writes ----------------------------------------------------------
+
+    def note_write(self, key: ServiceKey, revision: int) -> None:
+        """Record a write, so that the next reads of `key` wait until they see `revision`."""
+        written, now_s = self._written, self._loop.time()
+        self._writes_noted[0] += 1
+        before, _ = written.pop(key, (0, 0.0))
+        written[key] = max(before, revision), now_s + limits.FOREIGN_OWN_WRITE_MS / 1000.0
+        while next(iter(written.values()))[1] < now_s:
+            written.popitem(last=False)
+
+    def _lacks_write(self, topic: CachedTopic[M], key: ServiceKey) -> bool:
+        revision, until_s = self._written.get(key, (0, 0.0))
+        return until_s > self._loop.time() and topic.copy_of(key).position.revision < revision
+
+    async def _await_writes(self, topic: CachedTopic[M]) -> None:
+        target = topic.target
+        keys = (
+            list(filter(target.matches, self._written)) if isinstance(target, Pattern) else [target]
+        )
+        # Wait only for the writes made so far, so that a steady stream of new writes cannot delay
+        # the read.
+        awaited = {key: self._written[key][0] for key in keys if self._lacks_write(topic, key)}
+        if not awaited:
+            topic.writes_shown = self._writes_noted[0]
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.FOREIGN_OWN_WRITE_MS / 1000.0):
+                for key, revision in awaited.items():
+                    while topic.copy_of(key).position.revision < revision:
+                        await topic.changed()
+                        if topic.watch.error is not None:
+                            raise topic.watch.error
+
+    # --- eviction --------------------------------------------------------------------------
+
+    def _use(self, topic: CachedTopic[M]) -> None:
+        topic.used_s = self._loop.time()
+        self._topics.move_to_end(topic.target)
+
+    def _make_room(self, target: Target) -> None:
+        # Groups have room of their own, so that many single topics cannot crowd them out.
+        if isinstance(target, Pattern):
+            if self._room.groups < limits.FOREIGN_GROUPS_MAX:
+                return
+            groups = (each for each in self._topics.values() if isinstance(each.target, Pattern))
+            unused = next(filter(_is_unused, groups), None)
+        elif len(self._topics) < self._followed_max:
+            return
+        else:
+            unused = self._maybe_unused()
+        if unused is None:
+            raise self._full(target)
+        self._drop(unused)
+
+    def _maybe_unused(self) -> CachedTopic[M] | None:
+        """Return the least recently used subscription that nothing depends on."""
+        room, topics = self._room, self._topics
+        if room.is_full:
+            # One request can name thousands of items, and each would search the whole cache.
+            return None
+        for _ in range(len(topics)):
+            oldest = next(iter(topics.values()))
+            if _is_unused(oldest):
+                return oldest
+            topics.move_to_end(oldest.target)
+        room.is_full = True
+        self._loop.call_soon(room.on_next_turn)
+        return None
+
+    def _full(self, target: Target) -> CacheFullError:
+        """Return the error for a target that does not fit, and log it from time to time."""
+        most, what, cure = self._followed_max, self._kind.plural, "raise limits.followed_max"
+        if isinstance(target, Pattern):
+            most, what, cure = limits.FOREIGN_GROUPS_MAX, f"groups of {what}", "use fewer groups"
+        reason = f"this node follows {most} {what} already: ask another node, or {cure}"
+        if (
+            now_s := self._loop.time()
+        ) >= self._room.logged_s + limits.FOREIGN_FULL_LOG_MS / 1000.0:
+            self._room.logged_s = now_s
+            _logger.error("cannot follow %s for a client: %s", target, reason)
+        return CacheFullError(reason, limit=most)
+
+    def _count(self, topic: CachedTopic[M], change: int) -> None:
+        self._room.by_client[topic.watches] += change
+        if isinstance(topic.target, Pattern):
+            self._room.groups += change
+
+    def _drop(self, topic: CachedTopic[M]) -> None:
+        del self._topics[topic.target]
+        self._count(topic, -1)
+        topic.watches.release(topic.watch, topic)
+        for callback in topic.on_dropped:
+            callback()
+
+    async def run(self) -> None:
+        """End unused subscriptions, until cancelled."""
+        unused_s = limits.FOREIGN_UNUSED_MS / 1000.0
+        while True:
+            await asyncio.sleep(unused_s / 4)
+            before_s = self._loop.time() - unused_s
+            for each in list(self._topics.values()):
+                if each.used_s < before_s and not each.is_in_use:
+                    self._drop(each)
+
+
+def _is_unused(topic: CachedTopic[Any]) -> bool:
+    return not topic.is_in_use and topic.watch.is_loaded
+
+
+def _check_target(target: Target) -> None:
+    if isinstance(target, Pattern):
+        check_name("namespace", target.namespace)
+        check_name("group", target.group)
+    else:
+        valid_key(*target)
+
+
+ServiceCache: TypeAlias = TopicCache[model_pb2.Instance]
+ItemCache: TypeAlias = TopicCache[configuration_pb2.ConfigVersion]
+CachedServices: TypeAlias = CachedTopic[model_pb2.Instance]

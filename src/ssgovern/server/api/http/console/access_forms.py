@@ -1,0 +1,270 @@
+"""The forms of the access page, which change users, tokens and roles.
+
+Invariants: a new secret appears only in the response to the requester, never in the audit log;
+admins cannot remove their own admin rights, so at least one admin can always log in.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import urlsafe_b64encode
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from difflib import get_close_matches
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
+from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.server.api.http.console.presets import PRESETS, role_of
+from ssgovern.server.api.http.console.rendering import Renderer, clock
+from ssgovern.service.access import check_password, role_names
+from ssgovern.service.access_audit import NEW_PASSWORD, grants_text
+from ssgovern.service.audit import Changed
+from ssgovern.service.roles import role_named
+
+Form = Mapping[str, Sequence[str]]
+"""Submitted values by field name. A field may have several values."""
+
+FIELDS_MAX = 8 + limits.ACCESS_GRANTS_MAX * 6
+LIFETIMES_DAYS = (7, 30, 90, 365, 0)
+"""The token lifetimes on offer; 0 means no expiry."""
+_DAY_MS = 86_400_000
+_PASSWORD_BYTES = 15
+
+
+class AccessForm(NamedTuple):
+    """A submitted access form."""
+
+    kind: str
+    """What the form edits: "users", "tokens" or "roles"."""
+    name: str
+    """The existing user, token or role; empty when creating one."""
+    action: str
+    form: Form
+    me: str
+    """The requesting user; empty if the caller is not a user."""
+
+    def value(self, field: str) -> str:
+        """Return the stripped value of a single-valued field."""
+        return next(iter(self.form.get(field, ())), "").strip()
+
+
+class FormResult(NamedTuple):
+    """The result of an access change."""
+
+    message: str
+    secret: str = ""
+    """A generated token or password, shown only once."""
+
+
+class FormValues(NamedTuple):
+    """The current values and the choices that a form dialog shows."""
+
+    kind: str
+    name: str
+    action: str
+    roles: list[str]
+    """All role names."""
+    chosen: tuple[str, ...]
+    users: list[str]
+    grants: tuple[Grant, ...]
+    is_first: bool
+    """Whether access control has not been set up yet."""
+
+
+def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValues:
+    """Return a form's content. Raises NotFoundError for an unknown form, user or role."""
+    user, role = state.users.get(name), role_named(state, name)
+    is_new = kind in ("users", "tokens", "roles") and not name and action == "add"
+    if not (
+        is_new
+        or (kind == "users" and user is not None and action in ("roles", "password"))
+        or (kind == "roles" and role is not None and action == "set")
+    ):
+        raise NotFoundError(f"there is no form for {kind[:20]} {name}", field="name")
+    return FormValues(
+        kind,
+        name,
+        action,
+        role_names(state),
+        user.roles if user is not None else () if state else (ADMIN,),
+        sorted(each.name for each in state.users.values() if not each.disabled),
+        role.grants if role is not None and kind == "roles" else (Grant("", "", ("read",)),),
+        not state,
+    )
+
+
+def noted(wanted: AccessForm, state: AccessState) -> list[Changed]:
+    """Return a change's fields for the audit log, without secrets."""
+    roles = ", ".join(_roles(wanted))
+    match wanted.kind, wanted.action:
+        case "users", "add":
+            named = [("name", "", wanted.value("name"))]
+            return [*named, ("roles", "", roles)] if roles else named
+        case "users", "roles":
+            user = state.users.get(wanted.name)
+            return [("roles", ", ".join(user.roles) if user else "", roles)]
+        case "users", "password":
+            return [NEW_PASSWORD]
+        case "tokens", "add":
+            fields = (("note", wanted.value("note")), ("owner", wanted.value("owner")))
+            return [(name, "", value) for name, value in (("roles", roles), *fields) if value]
+        case "roles", "add" | "set":
+            name = wanted.name or wanted.value("name")
+            before = state.roles.get(name)
+            return [
+                ("name", "", name),
+                (
+                    "grants",
+                    grants_text(before.grants) if before else "",
+                    grants_text(_grants(wanted)),
+                ),
+            ]
+        case _:
+            return []
+
+
+async def change(
+    wanted: AccessForm,
+    administration: AccessAdministration,
+    renderer: Renderer,
+    now_ms: int,
+    random_bytes: Callable[[int], bytes],
+    state: AccessState = EMPTY_ACCESS,
+) -> FormResult:
+    """Apply a change. Validation errors name the offending field."""
+    _check_not_oneself(wanted, renderer)
+    kind, name, action, form, _ = wanted
+    roles = _roles(wanted)
+    if kind == "users" and action in ("add", "roles") and wanted.value("preset") in PRESETS:
+        await _make_roles(wanted, administration, renderer, state)
+    match kind, action:
+        case "users", "add" | "password":
+            password = next(iter(form.get("password", ())), "")
+            made = "" if password else urlsafe_b64encode(random_bytes(_PASSWORD_BYTES)).decode()
+            is_new = action == "add"
+            name = name or wanted.value("name")
+            await administration.set_user(
+                name, create=is_new, password=password or made, roles=roles if is_new else None
+            )
+            return FormResult(renderer.say(f"did_user_{action}", name=name), made)
+        case "users", "roles":
+            await administration.set_user(name, roles=roles)
+        case "users", "disable" | "enable":
+            await administration.set_user(name, disabled=action == "disable")
+        case "users", "remove":
+            await administration.remove_user(name)
+        case "tokens", "add":
+            return await _new_token(wanted, administration, renderer, now_ms)
+        case "tokens", "revoke":
+            await administration.revoke_token(name)
+        case "roles", "add" | "set":
+            name = name or wanted.value("name")
+            grants = _grants(wanted)
+            await administration.set_role(
+                name, [(each.namespace, each.service, each.actions) for each in grants]
+            )
+        case "roles", "remove":
+            await administration.remove_role(name)
+        case _:
+            raise NotFoundError(renderer.say("not_found_text"))
+    return FormResult(renderer.say(f"did_{kind[:-1]}_{action}", name=name))
+
+
+def _roles(wanted: AccessForm) -> list[str]:
+    of_preset = [each.name for each in _preset_roles(wanted)]
+    # With a preset, the form for a new user hides its ticks, so they must give nothing.
+    ticked = () if of_preset and wanted.action == "add" else wanted.form.get("roles", ())
+    return list(dict.fromkeys([*ticked, *of_preset]))
+
+
+def _preset_roles(wanted: AccessForm) -> list[Role]:
+    preset, names = wanted.value("preset"), re.split(r"[,，、\s]+", wanted.value("namespaces"))
+    return [role_of(preset, each) for each in dict.fromkeys(names) if each and preset in PRESETS]
+
+
+def check_namespaces(wanted: AccessForm, known: Collection[str], renderer: Renderer) -> None:
+    """Reject a preset's unknown namespace that resembles a known one, unless it is confirmed."""
+    for role in () if wanted.value("new_namespace") else _preset_roles(wanted):
+        name = role.grants[0].namespace
+        if name not in known and "*" not in name and (meant := get_close_matches(name, known, 1)):
+            sentence = renderer.say("preset_meant", name=name, meant=meant[0])
+            raise InvalidArgumentError(sentence, field="namespace")
+
+
+async def _make_roles(
+    wanted: AccessForm, administration: AccessAdministration, renderer: Renderer, state: AccessState
+) -> None:
+    """Create the missing roles of a form's preset."""
+    roles = _preset_roles(wanted)
+    if not 0 < len(roles) <= limits.ACCESS_ROLES_EACH_MAX:
+        sentence = renderer.say("name_namespaces", n=limits.ACCESS_ROLES_EACH_MAX)
+        raise InvalidArgumentError(sentence, field="namespace")
+    for role in roles:
+        # An admin may have changed the role, which would then give other rights than the form says.
+        if state.roles.get(role.name, role) != role:
+            sentence = renderer.say("preset_differs", name=role.name)
+            raise InvalidArgumentError(sentence, field="namespace")
+    for role in roles:
+        if role.name not in state.roles:
+            grants = [(each.namespace, each.service, each.actions) for each in role.grants]
+            await administration.set_role(role.name, grants)
+
+
+async def change_own_password(
+    wanted: AccessForm,
+    confirm: Callable[[str], Awaitable[str]],
+    administration: AccessAdministration,
+    renderer: Renderer,
+) -> None:
+    """Change the caller's password. `confirm` verifies the current one and returns its hash.
+
+    All logins made with the old password end. Validation errors name the offending field.
+    """
+    current, new = (next(iter(wanted.form.get(name, ())), "") for name in ("current", "password"))
+    check_password(new)
+    hashed = await confirm(current)
+    if not hashed:
+        raise InvalidArgumentError(renderer.say("current_wrong"), field="current")
+    # Change the password only if its hash is still the one that was just verified. This node may
+    # not know yet of a more recent password change; in that case the controller rejects this
+    # request.
+    await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
+
+
+async def _new_token(
+    wanted: AccessForm, administration: AccessAdministration, renderer: Renderer, now_ms: int
+) -> FormResult:
+    days = wanted.value("days")
+    if days not in map(str, LIFETIMES_DAYS):
+        raise InvalidArgumentError(renderer.say("choose_days"), field="days")
+    roles, owner = wanted.form.get("roles", ()), wanted.value("owner")
+    if not roles and not owner:
+        raise InvalidArgumentError(renderer.say("choose_roles"), field="roles")
+    expires_at_ms = now_ms + int(days) * _DAY_MS if int(days) else 0
+    answer = await administration.create_token(
+        owner=owner, roles=roles, note=wanted.value("note"), expires_at_ms=expires_at_ms
+    )
+    until = clock(expires_at_ms) if expires_at_ms else renderer.say("never")
+    return FormResult(renderer.say("did_token_add", until=until), answer.token)
+
+
+def _check_not_oneself(wanted: AccessForm, renderer: Renderer) -> None:
+    """Reject a change that would lock out the caller; only another admin may make such a change."""
+    if wanted.kind != "users" or not wanted.me or wanted.name != wanted.me:
+        return
+    keeps = ADMIN in wanted.form.get("roles", ())
+    if wanted.action in ("disable", "remove") or (wanted.action == "roles" and not keeps):
+        raise InvalidArgumentError(renderer.say("not_yourself"), field="roles")
+
+
+def _grants(wanted: AccessForm) -> list[Grant]:
+    """Return a grant for each form row that has an action; an empty pattern matches all."""
+    found = []
+    for at in range(limits.ACCESS_GRANTS_MAX):
+        actions = wanted.form.get(f"actions.{at}", ())
+        if actions:
+            namespace, service = wanted.value(f"namespace.{at}"), wanted.value(f"service.{at}")
+            found.append(Grant(namespace or "*", service or "*", tuple(actions)))
+    return found

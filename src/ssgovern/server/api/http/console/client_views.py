@@ -1,0 +1,214 @@
+"""Views of clients and users: sessions, subscribers, the audit log and access control.
+
+Only renders; the caller fetches the data.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.client.operating.access import TokenUses
+from ssgovern.client.operating.audit import AuditPage
+from ssgovern.client.operating.observed import SessionPage
+from ssgovern.client.operating.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.errors import SsGovernError
+from ssgovern.model import LogPosition
+from ssgovern.server.api.http.console.audit_text import describe
+from ssgovern.server.api.http.console.event_views import EventSelection, changes_of
+from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, span
+from ssgovern.server.api.http.console.texts import TEXTS
+from ssgovern.service.roles import BUILT_IN
+from ssgovern.wire.pb import access_pb2, native_pb2
+
+_BEHIND_S = 2.5
+"""The lag above which a subscriber is shown as behind.
+
+Subscribers report their position with heartbeats, so a lag of a second or two is normal.
+"""
+# --- sessions -----------------------------------------------------------------------------
+
+_LINE = re.compile("line ([0-9]+)")
+
+
+def sessions(renderer: Renderer, page: SessionPage | SsGovernError, names: dict[int, str]) -> View:
+    """Build the view of the sessions page."""
+    view = View()
+    found = () if isinstance(page, SsGovernError) else page.sessions
+    fault = renderer.fault(page) if isinstance(page, SsGovernError) else ""
+    more = not isinstance(page, SsGovernError) and bool(page.next_after)
+    view.pieces["sessions-count"] = renderer.piece("count_of", len(found), more)
+    view.pieces["sessions-empty"] = renderer.piece("emptiness", "sessions", not found, fault)
+    add_list(
+        view,
+        "sessions",
+        (
+            (
+                dom_id("x", each.session_id),
+                renderer.piece(
+                    "session_row",
+                    each,
+                    [names.get(at.node_id, str(at.node_id)) for at in each.nodes],
+                ),
+            )
+            for each in found
+        ),
+    )
+    return view
+
+
+# --- subscribers --------------------------------------------------------------------------
+
+
+class SubscriberRow(NamedTuple):
+    """One row of the subscribers table."""
+
+    client: str
+    address: str
+    node: str
+    applied: str
+    state: str
+    behind_ms: float
+
+
+def subscribers(
+    renderer: Renderer, found: ServiceSubscribers | SsGovernError, names: dict[int, str]
+) -> str:
+    """Render a service's subscribers, lagging ones first."""
+    if isinstance(found, SsGovernError):
+        return renderer.piece("subscribers_fault", renderer.fault(found))
+    rows = [_row(each, found.position, names) for each in found.subscribers]
+    order = ("behind", "silent", "current")
+    rows.sort(key=lambda row: (order.index(row.state), row.client, row.address))
+    most = limits.CONSOLE_PAGE
+    return renderer.piece("subscribers", rows[:most], max(0, len(rows) - most))
+
+
+def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) -> SubscriberRow:
+    if not each.says:
+        state = "silent"
+    elif each.behind_s > _BEHIND_S or (each.position is None and newest is not None):
+        state = "behind"
+    else:
+        state = "current"
+    return SubscriberRow(
+        each.client_name or each.session_id[:12],
+        each.address,
+        names.get(each.node_id, str(each.node_id)),
+        str(each.position.revision) if each.position is not None else "–",
+        state,
+        round(each.behind_s) * 1000.0,
+    )
+
+
+# --- the audit, rights --------------------------------------------------------------------
+
+
+def audit(
+    renderer: Renderer,
+    found: AuditPage | SsGovernError,
+    names: dict[int, str],
+    wanted: EventSelection,
+    after: str,
+) -> View:
+    """Build one page of the audit log, optionally filtered by caller and time."""
+    view = View()
+    fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
+    page = AuditPage(()) if isinstance(found, SsGovernError) else found
+    missing = ", ".join(names.get(node, str(node)) for node, _ in page.failed)
+    view.pieces["audit-pager"] = renderer.piece(
+        "audit_pager", wanted, after, page.next_after, missing
+    )
+    view.pieces["audit-empty"] = renderer.piece("emptiness", "audit", not page.entries, fault)
+    add_list(
+        view,
+        "audit",
+        (
+            (
+                dom_id("a", str(each.node_id), str(each.number)),
+                renderer.piece(
+                    "audit_row",
+                    each,
+                    describe(renderer, each),
+                    _outcome(renderer, each.outcome),
+                    names.get(each.node_id, str(each.node_id)),
+                    changes_of(renderer, (e for e in each.changes if not _LINE.fullmatch(e.name))),
+                    _diff(each.changes),
+                ),
+            )
+            for each in page.entries
+        ),
+    )
+    return view
+
+
+def _diff(changes: Iterable[native_pb2.AuditField]) -> list[tuple[str, str, str]]:
+    """Return the changed lines of a text as (HTML element, line number, text)."""
+    found = []
+    for each in changes:
+        if line := _LINE.fullmatch(each.name):
+            found += [("del", line[1], each.before)] * bool(each.before)
+            found += [("ins", line[1], each.after)] * bool(each.after)
+    return found
+
+
+def _outcome(renderer: Renderer, outcome: str) -> str:
+    key = f"outcome_{outcome}"
+    return renderer.say(key) if key in TEXTS else outcome.replace("_", " ")
+
+
+def access(
+    renderer: Renderer,
+    found: native_pb2.AccessResponse | SsGovernError,
+    uses: TokenUses,
+    now_ms: int,
+    wanted: str,
+    me: str,
+) -> View:
+    """Build the page of users, tokens and roles, filtered by the text `wanted`."""
+    view = View()
+    fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
+    state = access_pb2.AccessChanged() if isinstance(found, SsGovernError) else found.state
+    is_off = not isinstance(found, SsGovernError) and not found.enforced
+    view.pieces["access-off"] = renderer.piece("access_off", is_off, fault)
+    wanted = wanted.strip().casefold()
+    most = limits.CONSOLE_ROWS_MAX
+    users = [each for each in state.users if wanted in each.name.casefold()]
+    view.pieces["users"] = renderer.piece("users", users[:most], max(0, len(users) - most), me)
+    tokens = [
+        each
+        for each in state.tokens
+        if wanted in f"{each.note}\n{each.id}\n{each.owner}".casefold()
+    ]
+    # Valid tokens first, then newest first.
+    tokens.sort(key=lambda each: (_is_over(each, now_ms), -each.created_at_ms, each.id))
+    shown = [(each, *_use_of(renderer, each.id, uses)) for each in tokens[:most]]
+    view.pieces["tokens"] = renderer.piece("tokens", shown, max(0, len(tokens) - most), now_ms)
+    roles = [each for each in state.roles if wanted in each.name.casefold()]
+    view.pieces["roles"] = renderer.piece("roles", BUILT_IN.values(), roles)
+    return view
+
+
+def _use_of(renderer: Renderer, token_id: str, uses: TokenUses) -> tuple[str, str]:
+    """Return two texts: when a token was last used, and what would happen if it were revoked."""
+    use = uses.by_token.get(token_id)
+    if use is None:
+        known = span(uses.minutes * 60_000)
+        last = renderer.say("not_used", time=known) if uses.minutes else "–"
+        return last, renderer.say("revoke_idle", time=known) if uses.minutes else ""
+    if use.sessions:
+        sessions = renderer.say(
+            "sessions_shown" if use.sessions > 1 else "session_shown", n=use.sessions
+        )
+        return renderer.say("used_by", sessions=sessions), renderer.say(
+            "revoke_ends", sessions=sessions
+        )
+    ago = "< 1 min" if use.minutes_ago < 1 else span(use.minutes_ago * 60_000)
+    last = renderer.say("ago", time=ago)
+    return last, renderer.say("revoke_used", time=last)
+
+
+def _is_over(token: access_pb2.AccessToken, now_ms: int) -> bool:
+    return token.revoked or bool(token.expires_at_ms and token.expires_at_ms <= now_ms)

@@ -1,0 +1,102 @@
+"""The namespaces that a user can choose from, and the choice that holds across pages.
+
+An address may name a namespace with `ns`; otherwise a cookie does. Invariant: the cookie grants
+nothing, and is ignored if it names a namespace in which the user has no right.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from ssgovern import limits
+from ssgovern.model import DEFAULT_NAMESPACE, Reach, ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.summary import ClusterSummary
+from ssgovern.server.api.http.request import cookie_in
+from ssgovern.service.access import Principal
+
+COOKIE = "ssgovern-namespace"
+ALL = "*"
+
+NamespaceSource = Callable[[ConsoleCall], Awaitable[Mapping[str, int]]]
+"""Returns the namespaces in which a caller may see something, with a count or 0. Never raises."""
+
+
+class NamespaceChoice(NamedTuple):
+    """A user's choice. If it is all namespaces, pages that show only one show `name`."""
+
+    name: str
+    is_all: bool
+
+    @property
+    def cookie(self) -> str:
+        """The value of `COOKIE`."""
+        return ALL * self.is_all + quote(self.name, safe="")
+
+    def after_visit(self, namespace: str, *, is_choice: bool) -> NamespaceChoice:
+        """Return the choice after a page of a namespace. Opening one thing does not end "all"."""
+        if namespace == ALL:
+            return self._replace(is_all=True)
+        return NamespaceChoice(namespace, self.is_all and not is_choice)
+
+
+def has_right_in(who: Principal | None, namespace: str, *actions: str) -> bool:
+    """Whether a caller has one of these rights, by default any right, somewhere in a namespace."""
+    if who is None or any(not actions or each in actions for each in who.everywhere):
+        return True
+    patterns = (
+        ServiceKey(pattern.namespace, "", "")
+        for action, reach in who.somewhere.items()
+        if not actions or action in actions
+        for pattern in reach.patterns
+    )
+    return Reach(patterns).matches(ServiceKey(namespace, "", ""))
+
+
+class Namespaces:
+    """Lists a caller's namespaces, and reads the caller's choice from a request."""
+
+    def __init__(self, summary: ClusterSummary) -> None:
+        self._summary = summary
+        self.sources: dict[str, NamespaceSource] = {}
+        """By menu entry. The picker shows a source's counts on the pages of that entry."""
+
+    async def listed(self, call: ConsoleCall, menu: str = "") -> dict[str, int]:
+        """Return the namespaces that hold something for the caller, or that its roles name."""
+        who = call.who
+        somewhere = {} if who is None else who.somewhere
+        names = {each.namespace for reach in somewhere.values() for each in reach.patterns}
+        if who is None or "read" in who.everywhere or "read" in somewhere:
+            names.update(self._summary.within(somewhere.get("read")).namespaces)
+        found = {name: await source(call) for name, source in self.sources.items()}
+        names.update(*found.values())
+        if has_right_in(who, DEFAULT_NAMESPACE):
+            names.add(DEFAULT_NAMESPACE)
+        counts = found.get(menu, {})
+        ordered = sorted(names - {SYSTEM_NAMESPACE})
+        return {name: counts.get(name, 0) for name in ordered if ALL not in name}
+
+    async def chosen(self, call: ConsoleCall) -> NamespaceChoice:
+        """Return the namespace of the address, else the remembered one, else a readable one."""
+        wanted = call.query.get("ns", "").strip()[: limits.NAME_CHARS_MAX]
+        if wanted not in ("", ALL):
+            return NamespaceChoice(wanted, is_all=False)
+        if not wanted and "service" in call.query:
+            # Links to a service, as in the messages of alarms, leave out the default namespace.
+            return NamespaceChoice(DEFAULT_NAMESPACE, is_all=False)
+        kept = await self.remembered(call)
+        return kept._replace(is_all=True) if wanted else kept
+
+    async def remembered(self, call: ConsoleCall) -> NamespaceChoice:
+        """Like `chosen`, but ignore the address."""
+        kept = cookie_in(call.headers, COOKIE)
+        name = unquote(kept.removeprefix(ALL))[: limits.NAME_CHARS_MAX]
+        if name and has_right_in(call.who, name):
+            return NamespaceChoice(name, kept.startswith(ALL))
+        if has_right_in(call.who, DEFAULT_NAMESPACE):
+            return NamespaceChoice(DEFAULT_NAMESPACE, is_all=True)
+        names = await self.listed(call)
+        return NamespaceChoice(next(iter(names), DEFAULT_NAMESPACE), len(names) != 1)

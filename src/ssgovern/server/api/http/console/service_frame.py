@@ -1,0 +1,73 @@
+"""The header, tabs and panels that make one page of all the pages about a service.
+
+Each tab is a page of its own, which a capability supplies. Invariant: the links of the tabs keep
+the time range of the present address.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import NamedTuple
+from urllib.parse import urlencode
+
+from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.extensions import ServiceTab, extensions
+from ssgovern.server.api.http.console.rendering import View, service_url, wrapped
+from ssgovern.server.api.http.console.site import Page, Site
+
+_TIME = ("range", "until")
+_TIME_CHARS_MAX = 16
+_LAST_PLACE = 1_000
+
+
+class ServiceFrame(NamedTuple):
+    """The values with which `base.html` draws the frame."""
+
+    key: ServiceKey
+    tab: str
+    tabs: list[tuple[str, str, str]]
+    """Each tab as its name, the key of its label, and its URL."""
+    above: list[str]
+    """The ids of the panels above the tabs."""
+    below: list[str]
+    """The ids of the panels at the end of this tab."""
+
+
+def frame_of(site: Site, page: Page, call: ConsoleCall) -> ServiceFrame | None:
+    """Return the frame around a page, or None if the page is no tab of a service."""
+    if not page.tab or (key := page.service(call)) is None:
+        return None
+    time = urlencode({e: call.query[e][:_TIME_CHARS_MAX] for e in _TIME if call.query.get(e)})
+    only = next(filter(None, (each.only_tabs(key) for each in extensions())), ())
+    tabs = []
+    for tab, label in sorted(_tabs(), key=lambda each: each[0].place):
+        is_useful = not only or tab.name in only
+        if tab.name == page.tab or (is_useful and is_granted(call, tab.action)):
+            url = tab.url(key)
+            tabs.append((tab.name, label, f"{url}{'&' if '?' in url else '?'}{time}".rstrip("?&")))
+    may_read = site.access is None or site.access.allows(call.who, "read", key)
+    panels = site.service_panels if may_read else {}
+    above, below = ([id_ for id_, e in panels.items() if e.tab == tab] for tab in ("", page.tab))
+    return ServiceFrame(key, page.tab, tabs, above, below)
+
+
+async def view_of(site: Site, page: Page, call: ConsoleCall) -> View:
+    """Build a page's view, with the panels of its service."""
+    view = await page.make(call)
+    if (frame := frame_of(site, page, call)) is None:
+        return view
+    # Copy the pieces, because users may share a cached view.
+    pieces = dict(view.pieces)
+    for id_ in (*frame.above, *frame.below):
+        pieces[id_] = wrapped(id_, await site.service_panels[id_].render(call, frame.key))
+    return replace(view, pieces=pieces)
+
+
+def _tabs() -> Iterator[tuple[ServiceTab, str]]:
+    yield ServiceTab("instances", service_url, 0), "instances"
+    for each in extensions():
+        yield from ((tab, f"tab_{tab.name}") for tab in each.service_tabs)
+        if each.service_link:
+            yield ServiceTab(each.menu, each.service_link, _LAST_PLACE), f"{each.menu}_of_service"

@@ -1,0 +1,127 @@
+"""Endpoints that list the subscribers of a service and drain instances.
+
+`Registrar` runs the drain; the node's own client collects the subscribers' positions from all
+nodes. Invariant: no request waits for subscribers longer than its caller specified.
+"""
+
+from __future__ import annotations
+
+from starlette.types import Scope
+
+from ssgovern import limits
+from ssgovern.client.operating.subscribers import Delivery, Subscriber
+from ssgovern.client.registering.registrar import InstanceRef
+from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.http import bodies, parameters
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.endpoints import writes
+from ssgovern.server.api.http.endpoints.reads import key_of
+from ssgovern.server.api.http.endpoints.watching import position_in
+from ssgovern.server.api.http.request import ApiRequest, caller_of
+
+_ANSWER_S = 1.0
+"""Extra time for nodes to respond after the wait for subscribers has ended."""
+
+
+async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
+    """Return a service's subscribers on all live nodes, with the position each has applied."""
+    query = request.query
+    assert isinstance(query, parameters.SubscribersQuery), "the operation declares this type"
+    key = key_of(request)
+    registry = await context.backend.cluster_client.registry(key.namespace)
+    found = await registry.subscribers(
+        key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
+    )
+    wanted = found.lacking(position_in(query.lacking)) if query.lacking else found.subscribers
+    return Answer(
+        bodies.Subscribers(
+            namespace=key.namespace,
+            group=key.group,
+            service=key.service,
+            subscribers=[_subscriber(each) for each in wanted[: query.limit]],
+            complete=not found.unanswered and len(wanted) <= query.limit,
+        )
+    )
+
+
+def _subscriber(each: Subscriber) -> bodies.Subscriber:
+    position = each.position or ORIGIN
+    return bodies.Subscriber(
+        session_id=each.session_id,
+        client_name=each.client_name,
+        address=each.address,
+        node_id=each.node_id,
+        says=each.says,
+        epoch=position.epoch,
+        revision=position.revision,
+        behind_ms=round(each.behind_s * 1000.0),
+        disconnected=not each.connected,
+    )
+
+
+async def drain(context: ApiContext, request: ApiRequest) -> Answer:
+    """Take an instance out of service and wait for subscribers to apply that change.
+
+    The response lists the subscribers that did not confirm in time.
+    """
+    body = request.body
+    assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
+    request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
+    delivery, removed = await drain_via_cluster_client(
+        context.backend.cluster_client,
+        request.scope,
+        writes.target_of(request),
+        body.timeout_ms,
+        deregister=body.deregister,
+    )
+    # A caller without read access to the service gets only counts, not the subscribers' names or
+    # addresses.
+    lacking = delivery.lacking[: limits.HTTP_PAGE_DEFAULT] if request.may_read else ()
+    return Answer(
+        bodies.Drained(
+            applied=delivery.complete,
+            removed=removed,
+            epoch=delivery.position.epoch,
+            revision=delivery.position.revision,
+            subscribers=delivery.subscribers,
+            lacking=[_subscriber(each) for each in lacking],
+            lacking_total=delivery.lacking_total,
+            silent_total=delivery.silent_total,
+            unconfirmed_ports=list(delivery.unconfirmed_ports),
+            unreachable_nodes=list(delivery.unanswered),
+        )
+    )
+
+
+async def drain_via_cluster_client(
+    cluster_client: ClusterClient,
+    scope: Scope,
+    target: InstanceRef,
+    timeout_ms: int,
+    *,
+    deregister: bool,
+) -> tuple[Delivery, bool]:
+    """Take an instance out of service and wait for subscribers to apply that change.
+
+    Return the delivery report and whether the instance was removed. It is removed only with
+    `deregister`, and only if the delivery is complete. Raises OverloadedError, before changing
+    anything, if too many drains are in progress.
+    """
+    key = target.key
+
+    async def wait(position: LogPosition) -> Delivery:
+        registry = await cluster_client.registry(key.namespace)
+        return await registry.await_applied(
+            key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
+        )
+
+    caller = caller_of(scope)
+    cluster_client.drains.check(caller, "requests to drain an instance wait at this node")
+    cluster_client.drains.acquire(caller)
+    try:
+        with writes.changing(cluster_client, scope, target) as registrar:
+            return await registrar.drain(target, wait, deregister=deregister)
+    finally:
+        cluster_client.drains.release(caller)

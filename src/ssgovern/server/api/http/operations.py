@@ -1,0 +1,157 @@
+"""The table of all operations of the open API.
+
+Both the routes and the OpenAPI document are generated from this table, so they cannot diverge.
+Capabilities contribute their own operations.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import replace
+
+from ssgovern.capability import with_component
+from ssgovern.server.api.http import bodies, parameters
+from ssgovern.server.api.http.endpoints import activity, cluster
+from ssgovern.server.api.http.operation import COMMANDING, FORWARDED, PREFIX, UNSTATED, Operation
+
+DOCUMENT_PATH = f"{PREFIX}/openapi.json"
+
+_OF_NODES = (
+    Operation(
+        "listSessions",
+        f"{PREFIX}/sessions",
+        "The sessions and leases of all nodes, in pages",
+        bodies.SessionPage,
+        activity.sessions,
+        parameters.SessionsQuery,
+        FORWARDED,
+        action="read",
+    ),
+    Operation(
+        "listEvents",
+        f"{PREFIX}/events",
+        "Recent events of instances and the cluster; live events as text/event-stream",
+        bodies.EventPage,
+        activity.events,
+        parameters.EventsQuery,
+        FORWARDED,
+        anywhere=True,
+        streams=True,
+        action="read",
+    ),
+    Operation(
+        "listAudit",
+        f"{PREFIX}/audit",
+        "The audit log of all nodes: changes and rejected requests, in pages",
+        bodies.AuditPage,
+        activity.audit,
+        parameters.AuditQuery,
+        FORWARDED,
+        action="admin",
+    ),
+    Operation(
+        "getCluster",
+        f"{PREFIX}/cluster",
+        "The cluster at a glance, as the node that answers knows it",
+        bodies.Cluster,
+        cluster.status,
+        anywhere=True,
+        action="read",
+    ),
+    Operation(
+        "listNodes",
+        f"{PREFIX}/cluster/nodes",
+        "The nodes of the cluster",
+        bodies.ClusterNodes,
+        cluster.nodes,
+        anywhere=True,
+        action="read",
+    ),
+    Operation(
+        "listShards",
+        f"{PREFIX}/cluster/shards",
+        "The primary, copies and in-sync set of each shard",
+        bodies.Shards,
+        cluster.shards,
+        anywhere=True,
+        action="read",
+    ),
+    Operation(
+        "getStatus",
+        f"{PREFIX}/status",
+        "The status of the responding node",
+        bodies.NodeStatus,
+        cluster.node_status,
+        anywhere=True,
+        action="read",
+    ),
+    Operation(
+        "leaveCluster",
+        f"{PREFIX}/cluster/leave",
+        "Move all shards off a node, then remove it permanently",
+        bodies.Decided,
+        cluster.leave,
+        errors=COMMANDING,
+        method="POST",
+        action="admin",
+        body=parameters.NodeAsk,
+    ),
+    Operation(
+        "stayInCluster",
+        f"{PREFIX}/cluster/stay",
+        "Cancel a node's pending leave",
+        bodies.Decided,
+        cluster.stay,
+        errors=COMMANDING,
+        method="POST",
+        action="admin",
+        body=parameters.NodeAsk,
+    ),
+    Operation(
+        "transferShard",
+        f"{PREFIX}/cluster/transfer",
+        "Make a node the primary of a shard",
+        bodies.Decided,
+        cluster.transfer,
+        errors=COMMANDING,
+        method="POST",
+        action="admin",
+        body=parameters.TransferAsk,
+    ),
+    Operation(
+        "transferController",
+        f"{PREFIX}/cluster/transfer-controller",
+        "Transfer the controller role to another candidate",
+        bodies.Decided,
+        cluster.transfer_controller,
+        errors=COMMANDING,
+        method="POST",
+        action="admin",
+        body=parameters.NodeAsk,
+    ),
+    Operation(
+        "changeSettings",
+        f"{PREFIX}/cluster/settings",
+        "Change settings of the cluster",
+        bodies.Decided,
+        cluster.settings,
+        errors=COMMANDING,
+        method="POST",
+        action="admin",
+        body=parameters.SettingsAsk,
+    ),
+)
+
+
+def _with_right(operation: Operation) -> Operation:
+    if operation.action != UNSTATED:
+        return operation
+    lack = f"the HTTP operation {operation.id} does not state its right with `action`"
+    assert not getattr(operation.handle, "__module__", "").startswith("ssgovern."), lack
+    if operation.method != "GET":
+        logging.getLogger("ssgovern.http").warning("%s, so every reader may use it", lack)
+    return replace(operation, action="read")
+
+
+_OF_CAPABILITIES = (each for _, table in with_component(lambda e: e.http) for each in table)
+OPERATIONS = tuple(map(_with_right, (*_OF_CAPABILITIES, *_OF_NODES)))

@@ -1,0 +1,478 @@
+"""HTTP authentication, by bearer token or log-in cookie.
+
+Handles headers, cookies and forms; `service.access` decides on permissions. A log-in is kept in
+memory, so it is valid only on this node and until it restarts.
+
+Invariants: a write needs a CSRF token besides the cookie; only hashes of passwords and cookies are
+stored; a failed log-in does not reveal, by its message or timing, whether the user exists; every
+table is bounded.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from html import escape
+from typing import NamedTuple, Protocol
+from urllib.parse import parse_qsl, urlencode
+
+from starlette.types import Receive, Scope
+
+from ssgovern import limits
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    OverloadedError,
+    PermissionDeniedError,
+    SsGovernError,
+    TooManyAttemptsError,
+    UnauthenticatedError,
+    UnavailableError,
+)
+from ssgovern.model import ServiceKey
+from ssgovern.server.api.http.console.calls import REVIEWS
+from ssgovern.server.api.http.console.error_texts import fault
+from ssgovern.server.api.http.operation import (
+    FOLLOWING,
+    PREFIX,
+    RENEWAL,
+    RENEWALS,
+    REPORT,
+    Operation,
+)
+from ssgovern.server.api.http.port.attempts import Attempts
+from ssgovern.server.api.http.problems import STATUSES
+from ssgovern.server.api.http.request import WHO, ApiRequest, cookie_in, headers_of
+from ssgovern.service.access import Access, Principal, wrong_login
+from ssgovern.service.audit import Audit, Changed
+
+LOGIN_PATH, LOGOUT_PATH = "/login", "/logout"
+SIGN_ON_PATH = f"{LOGIN_PATH}/sso"
+CSRF_HEADER = "x-csrf-token"
+_COOKIE = "ssgovern-session"
+_SECRET_BYTES = 32
+_POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; frame-ancestors 'none'"
+_OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
+"""Matches same-origin paths.
+
+Excludes `//host`, `/\\host` and `/<tab>/host`, which browsers resolve to another host.
+"""
+
+
+class PasswordVerifier(Protocol):
+    """Verifies passwords off the event loop."""
+
+    async def verify(self, hashed: str, password: str) -> bool:
+        """Return whether a password matches the hash.
+
+        An empty hash never matches, but takes as long to check as a real one.
+        """
+
+
+class Reply(NamedTuple):
+    """The response to a log-in or log-out."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+
+class _LoggedIn(NamedTuple):
+    user: str
+    hashed: str
+    """The password hash at log-in; changing the password ends the log-in."""
+    csrf: str
+    until_ms: int
+
+
+class Gate:
+    """Authenticates, authorises and audits the requests of one HTTP port."""
+
+    def __init__(
+        self,
+        access: Access,
+        passwords: PasswordVerifier,
+        wall_ms: Callable[[], int],
+        random_bytes: Callable[[int], bytes],
+        *,
+        secure: bool,
+        audit: Audit | None = None,
+    ) -> None:
+        """Set `secure` if browsers connect over TLS, to mark the log-in cookie as Secure."""
+        self.access = access
+        self._passwords = passwords
+        self._wall_ms = wall_ms
+        self._random_bytes = random_bytes
+        self.secure = secure
+        self._cookie = f"__Host-{_COOKIE}" if secure else _COOKIE
+        self._logged_in: OrderedDict[bytes, _LoggedIn] = OrderedDict()
+        self._attempts = Attempts()
+        self._audit = audit
+        self.listeners: list[Callable[[], None]] = []
+        """Called whenever permissions change or a user logs out."""
+        access.listeners.append(lambda _changed: self._notify())
+        self.stylesheet = ""
+        """The path of the console's stylesheet, for the log-in page."""
+        self.sign_on: Callable[[str, Mapping[str, str], str, bytes], Awaitable[Reply]] | None = None
+        """Serves single sign-on, if it is configured; takes path, headers, origin and query."""
+        self.sign_on_url = ""
+
+    def _notify(self) -> None:
+        for listener in self.listeners:
+            listener()
+
+    # --- authentication and authorisation --------------------------------------------------
+
+    def who(self, headers: Mapping[str, str]) -> Principal | None:
+        """Return the caller; None if access control is off. Raises UnauthenticatedError."""
+        if not self.access.enforced:
+            return None
+        header = headers.get("authorization")
+        if header is not None:
+            scheme, _, token = header.partition(" ")
+            if scheme.lower() != "bearer":
+                raise UnauthenticatedError("the scheme of `Authorization` must be Bearer")
+            return self.access.authenticate(token.strip())
+        found = self._session(headers)
+        if found is None:
+            return self.access.authenticate("")
+        return self.access.user(found.user)
+
+    def authenticate(self, scope: Scope, headers: Mapping[str, str]) -> Principal | None:
+        """Authenticate the caller, and store the principal in the scope for the audit.
+
+        The audit cannot authenticate again afterwards: during a long request, the log-in may expire
+        or the token may be revoked.
+        """
+        scope[WHO] = principal = self.who(headers)
+        return principal
+
+    def csrf(self, headers: Mapping[str, str]) -> str:
+        """Return the CSRF token of the caller's log-in; empty if there is none."""
+        found = self._session(headers)
+        return "" if found is None else found.csrf
+
+    def check_csrf(self, headers: Mapping[str, str]) -> None:
+        """Raise PermissionDeniedError if a write lacks the log-in's CSRF token.
+
+        Bearer tokens are exempt, because browsers never attach them automatically.
+        """
+        if not self.access.enforced or "authorization" in headers:
+            return
+        found = self._session(headers)
+        shown = headers.get(CSRF_HEADER, "")
+        if found is None or not hmac.compare_digest(found.csrf.encode(), shown.encode()):
+            raise PermissionDeniedError(
+                f"the request did not come from this console: {CSRF_HEADER} is missing or "
+                "outdated, load the page again",
+                field=CSRF_HEADER,
+            )
+
+    def check(self, principal: Principal | None, operation: Operation, request: ApiRequest) -> None:
+        """Raise unless the principal may perform the operation on the request's target.
+
+        For an operation on many services, set `request.reach` to those that are permitted.
+        """
+        if not self.access.enforced:
+            return
+        action, other = operation.needs(request), operation.other_action
+        if principal and other and (other in principal.everywhere or other in principal.somewhere):
+            action = other
+        # Some operations take the namespace, group or service from the query instead of the path.
+        names = [
+            request.path.get(name) or getattr(request.query, name, "")
+            for name in ("namespace", "group", "item" if "item" in request.path else "service")
+        ]
+        if all(names):
+            self.access.check(principal, action, *names)
+            request.may_read = self.access.allows(principal, "read", ServiceKey(*names))
+        elif not operation.anywhere:
+            self.access.check_everywhere(principal, action)
+        if operation.anywhere:
+            request.reach = self.access.reach(principal, action, namespace=names[0])
+
+    def check_metrics(self, headers: Mapping[str, str]) -> None:
+        """Raise unless the caller may read the metrics."""
+        self.access.check_somewhere(self.who(headers), "read")
+
+    def _session(self, headers: Mapping[str, str]) -> _LoggedIn | None:
+        key = self._key(headers)
+        found = None if key is None else self._logged_in.get(key)
+        if found is None or found.until_ms <= self._wall_ms():
+            return None
+        return found if found.hashed == self.access.password_hash(found.user) else None
+
+    def _key(self, headers: Mapping[str, str]) -> bytes | None:
+        secret = cookie_in(headers, self._cookie)
+        return _key_of(secret) if secret else None
+
+    def note(
+        self,
+        scope: Scope,
+        path: str,
+        status: int,
+        error: SsGovernError | None,
+        changes: Sequence[Changed] = (),
+    ) -> None:
+        """Audit a write or a denied request. Successful renewals and polls are not audited."""
+        method = scope["method"]
+        refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
+        # Skip log-ins here: `note_log_in` audits them, because it knows the user name.
+        done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)
+        reads = method in ("GET", "HEAD") or done
+        if self._audit is None or (reads and not refused):
+            return
+        principal: Principal | None = scope.get(WHO)
+        if WHO not in scope and not isinstance(error, UnauthenticatedError):
+            # The request was rejected before authentication (for example, for an unknown path), so
+            # try to identify the caller now.
+            with suppress(UnauthenticatedError, UnavailableError):
+                principal = self.who(headers_of(scope["headers"]))
+        if path == LOGOUT_PATH and principal is None and error is None:
+            return  # The caller was not logged in.
+        origin = _origin(scope)
+        way = "http" if path.startswith(("/api/", "/metrics")) else "console"
+        self._audit.note(
+            principal,
+            origin,
+            way,
+            method.lower(),
+            path,
+            error=error,
+            detail=f"{status}",
+            changes=changes,
+        )
+
+    def sends_to_login(self, method: str, path: str, headers: Mapping[str, str]) -> bool:
+        """Return whether a page request must be redirected to the log-in form."""
+        if method != "GET" or path.startswith("/static/"):
+            return False
+        if "text/html" not in headers.get("accept", "") or "hx-request" in headers:
+            return False
+        try:
+            self.who(headers)
+        except UnauthenticatedError:
+            return True
+        return False
+
+    # --- logging in ------------------------------------------------------------------------
+
+    async def serve(
+        self,
+        path: str,
+        method: str,
+        headers: Mapping[str, str],
+        origin: str,
+        receive: Receive,
+        query: bytes = b"",
+    ) -> Reply:
+        """Handle a request for the log-in or log-out path. Raises if it is invalid."""
+        if path.startswith(SIGN_ON_PATH) and method == "GET":
+            if self.sign_on is None:
+                return self.form(404, "Single sign-on is not set up / 未配置单点登录", "/")
+            return await self.sign_on(path, headers, origin, query)
+        if path == LOGOUT_PATH and method == "POST":
+            return self._log_out(headers)
+        if path == LOGIN_PATH and method in ("GET", "HEAD"):
+            return self.form(200, "", page_wanted(query))
+        if path == LOGIN_PATH and method == "POST":
+            return await self._log_in(headers, origin, receive, page_wanted(query))
+        raise InvalidArgumentError(f"{method} is not allowed for {path}", field="method")
+
+    async def _log_in(
+        self, headers: Mapping[str, str], origin: str, receive: Receive, page: str
+    ) -> Reply:
+        form = await _form(receive)
+        user, password = form.get("user", ""), form.get("password", "")
+        hashed = self.access.password_hash(user)
+        try:
+            await self._check_password(user, hashed, password, headers, origin)
+        except (UnauthenticatedError, TooManyAttemptsError, UnavailableError) as error:
+            if "text/html" not in headers.get("accept", ""):
+                raise
+            self.note_log_in(user, origin, error)
+            message = f"{error.message} / {fault('zh', error)}"
+            return self.form(STATUSES[error.code], message, page)
+        self.note_log_in(user, origin)
+        cookie = self.begin_log_in(user, hashed)
+        return Reply(
+            303, {"location": page, "set-cookie": cookie, "cache-control": "no-store"}, b""
+        )
+
+    def begin_log_in(self, user: str, hashed: str) -> str:
+        """Log in a user who has been verified; return the value of `Set-Cookie`."""
+        secret = self._random_bytes(_SECRET_BYTES).hex()
+        csrf = self._random_bytes(_SECRET_BYTES).hex()
+        until_ms = self._wall_ms() + limits.HTTP_LOGIN_MS
+        self._logged_in[_key_of(secret)] = _LoggedIn(user, hashed, csrf, until_ms)
+        mine = [key for key, each in self._logged_in.items() if each.user == user]
+        for key in mine[: -limits.HTTP_LOGINS_PER_USER_MAX]:
+            del self._logged_in[key]
+        while len(self._logged_in) > limits.HTTP_LOGINS_MAX:
+            self._logged_in.popitem(last=False)
+        return self._set_cookie(secret, limits.HTTP_LOGIN_COOKIE_MS)
+
+    async def confirm(self, user: str, password: str, scope: Scope) -> str:
+        """Check the password of a user who is already logged in.
+
+        Return the user's password hash if the password is right, and an empty string otherwise.
+        Attempts are throttled like log-ins, because another person may be using the logged-in
+        browser. Raises TooManyAttemptsError, OverloadedError, or UnavailableError if this node
+        cannot verify the password.
+        """
+        hashed = self.access.password_hash(user)
+        try:
+            headers = headers_of(scope["headers"])
+            await self._check_password(user, hashed, password, headers, _origin(scope))
+        except UnauthenticatedError:
+            return ""
+        return hashed
+
+    def note_sign_on(self, user: str, origin: str, action: str, changes: Sequence[Changed]) -> None:
+        """Audit a change that a person's sign-on has made to their user or tokens."""
+        if self._audit is not None:
+            self._audit.note(
+                self.access.user(user), origin, "console", action, user, changes=changes
+            )
+
+    def note_log_in(self, user: str, origin: str, error: SsGovernError | None = None) -> None:
+        """Audit an attempt to log in."""
+        if self._audit is not None:
+            who = None if error is not None else self.access.user(user)
+            # Record only existing names: users sometimes type their password into the name field.
+            named = user if user in self.access.state.users else ""
+            self._audit.note(who, origin, "console", "log in", named, error=error)
+
+    async def _check_password(
+        self, user: str, hashed: str, password: str, headers: Mapping[str, str], origin: str
+    ) -> None:
+        # Look for an earlier log-in cookie of this user, even an expired one. It grants no access,
+        # but it shows that the user has logged in from this browser before. Attempts from such a
+        # browser are throttled less strictly.
+        before = self._logged_in.get(self._key(headers) or b"")
+        is_known = before is not None and before.user == user
+        attempt = self._attempts.begin(user, origin, self._wall_ms(), is_known=is_known)
+        if not self.access.enforced:
+            raise self.access.refusal("no users are set up, so log-in is not possible")
+        try:
+            is_right = await self._passwords.verify(hashed, password)
+        except OverloadedError:
+            self._attempts.take_back(attempt)
+            raise
+        if not is_right:
+            raise self.access.refusal(wrong_login(password))
+        self.access.user(user)
+        self._attempts.was_right(attempt)
+
+    def form(self, status: int, fault: str, page: str, command: str = "") -> Reply:
+        """Return the bilingual log-in form. A successful log-in redirects to `page`.
+
+        With `command`, a sign-on hands a token to the waiting `ss-govern login` instead.
+        """
+        alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
+        wanted = {"command": command} if command else {"next": page}
+        link = escape(f"{self.sign_on_url}?{urlencode(wanted)}")
+        sign_on = f'<p><a class="button" href="{link}">Single sign-on / 单点登录</a></p>'
+        return self.page(
+            status,
+            f"{alert}{sign_on if self.sign_on else ''}"
+            f'<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
+            '<input type="text" name="user" autocomplete="username" required autofocus></label>'
+            '<label>Password / 密码 <input name="password" type="password" '
+            'autocomplete="current-password" required></label>'
+            '<button class="primary">Log in / 登录</button></form>',
+        )
+
+    def page(self, status: int, main: str, *, head: str = "", form_target: str = "'self'") -> Reply:
+        """Return a page without scripts, for a browser that may not be logged in."""
+        style = f'<link rel="stylesheet" href="{self.stylesheet}">' if self.stylesheet else ""
+        html = (
+            '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>ss-govern</title>'
+            f'<meta name="viewport" content="width=device-width">{style}{head}</head>'
+            f'<body class="alone"><main class="panel login"><h1>ss-govern</h1>{main}</main>'
+            "</body></html>"
+        )
+        headers = {
+            "content-type": "text/html; charset=utf-8",
+            "content-security-policy": f"{_POLICY}; form-action {form_target}",
+            "cache-control": "no-store",
+        }
+        return Reply(status, headers, html.encode())
+
+    def _log_out(self, headers: Mapping[str, str]) -> Reply:
+        self.check_csrf(headers)
+        key = self._key(headers)
+        if key is not None:
+            self._logged_in.pop(key, None)
+            self._notify()
+        response_headers = {"set-cookie": self._set_cookie("", 0), "cache-control": "no-store"}
+        return Reply(204, response_headers, b"")
+
+    def _set_cookie(self, value: str, ms: int) -> str:
+        secure = "; Secure" if self.secure else ""
+        return (
+            f"{self._cookie}={value}; Path=/; HttpOnly; SameSite=Strict; "
+            f"Max-Age={ms // 1000}{secure}"
+        )
+
+
+def log_in_address(path: str, query: bytes) -> str:
+    """Return the log-in URL that redirects back to the requested page."""
+    return _log_in_to(f"{path}?{query.decode('latin-1')}" if query else path)
+
+
+def _log_in_to(page: str) -> str:
+    is_page = page != "/" and _OWN_PATH.fullmatch(page)
+    return f"{LOGIN_PATH}?{urlencode({'next': page})}" if is_page else LOGIN_PATH
+
+
+def page_wanted(query: bytes) -> str:
+    """Return the page to show after a log-in; `/` unless `next` is a same-origin path."""
+    try:
+        page = dict(parse_qsl(query.decode("latin-1"), max_num_fields=4)).get("next", "")
+    except ValueError:
+        return "/"
+    is_ours = _OWN_PATH.fullmatch(page) and not page.startswith((LOGIN_PATH, LOGOUT_PATH))
+    return page if is_ours else "/"
+
+
+def _is_renewal(path: str) -> bool:
+    # Compare the number of path segments too. Otherwise the path of an instance whose id is `lease`
+    # would look like a renewal.
+    is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
+    is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
+    is_poll = path.count("/") == FOLLOWING.count("/") and path.split("/")[-2] == "following"
+    return is_of_one or is_report or (is_poll and path.startswith(PREFIX)) or path == RENEWALS
+
+
+def _origin(scope: Scope) -> str:
+    return str((scope["client"] or ("?", 0))[0])
+
+
+def _key_of(secret: str) -> bytes:
+    return hashlib.sha256(secret.encode()).digest()
+
+
+async def _form(receive: Receive) -> dict[str, str]:
+    raw = b""
+    more = True
+    while more:
+        message = await receive()
+        if message["type"] == "http.disconnect":
+            raise UnavailableError("the client disconnected")
+        # Keep one extra byte to detect an oversized form, and discard the rest. The server's body
+        # limit bounds how much is read.
+        raw = (raw + message.get("body", b""))[: limits.HTTP_LOGIN_BYTES_MAX + 1]
+        more = message.get("more_body", False)
+    if len(raw) > limits.HTTP_LOGIN_BYTES_MAX:
+        raise LimitExceededError("the log-in form is too large", field="body")
+    try:
+        return dict(parse_qsl(raw.decode(), max_num_fields=4, keep_blank_values=True))
+    except ValueError:
+        raise InvalidArgumentError(
+            "a log-in must be a form with user and password", field="body"
+        ) from None

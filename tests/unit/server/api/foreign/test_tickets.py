@@ -1,0 +1,230 @@
+"""Log-in tickets: what it takes to make one, and how long it lasts."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import json
+from base64 import urlsafe_b64encode
+from functools import partial
+from pathlib import Path
+
+import pytest
+from support.foreign import GUARDED, Served, with_protocols
+from support.nacos_clients import nacos_port
+
+from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.core.controller.access import SIGNED_ON
+from ssgovern.errors import ConfigError, UnauthenticatedError
+from ssgovern.runtime.real import RealRuntime
+from ssgovern.server.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
+from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
+from ssgovern.service.access import Access
+from ssgovern.sim.world.disk import DiskImage, SimDisk
+
+HASH = "$argon2id$of ann"
+
+
+def from_the_hash(hashed: str, until_ms: int, user: str = "ann") -> str:
+    """Make a ticket as version 0.2 did, from nothing but what a backup holds."""
+    claim = f"sst.{urlsafe_b64encode(user.encode()).decode().rstrip('=')}.{until_ms}"
+    return f"{claim}.{hmac.digest(hashed.encode(), claim.encode(), 'sha256').hex()}"
+
+
+class OnlyAnn(Access):
+    def password_hash(self, name: str) -> str:
+        return HASH if name == "ann" else ""
+
+
+class Issuer:
+    """The tickets of a node whose clock, secrets and view of its cluster a test sets."""
+
+    def __init__(self, *secrets: bytes, is_mixed: bool = False, upgraded_at_ms: int = 0) -> None:
+        self.now_ms = 1_000_000
+        self.secrets = secrets
+        self.is_mixed: bool | None = is_mixed
+        self.upgraded_at_ms = upgraded_at_ms
+        self.disk = SimDisk(DiskImage(), lambda _: asyncio.sleep(0))
+        self.restart()
+
+    def restart(self) -> None:
+        runtime = RealRuntime()
+        runtime.wall_ms = lambda: self.now_ms
+        self._keys = keys = TicketKeys(
+            self.disk, runtime, lambda: self.secrets, lambda: self.is_mixed, self.upgraded_at_ms
+        )
+        accepted = partial(keys.accepted, also_older=True)
+        self._tickets = Tickets(OnlyAnn(runtime.wall_ms), runtime.wall_ms, keys.current, accepted)
+        self.wait(0)
+
+    def wait(self, ms: int) -> None:
+        self.now_ms += ms
+        asyncio.run(self._keys.refresh())
+
+    def issue(self, user: str = "ann") -> str:
+        return self._tickets.issue(user, LIFE_MS)
+
+    def accepts(self, ticket: str) -> bool:
+        try:
+            return self._tickets.user_of(ticket) == "ann"
+        except UnauthenticatedError:
+            return False
+
+    def accepts_forged(self) -> bool:
+        return self.accepts(from_the_hash(HASH, self.now_ms + 1000))
+
+
+@pytest.mark.parametrize("secrets", [(), (b"one",)])
+def test_a_ticket_survives_a_restart_and_then_expires(secrets: tuple[bytes, ...]) -> None:
+    """With or without a cluster secret, a ticket lasts exactly as long as it was issued for."""
+    node = Issuer(*secrets)
+    ticket = node.issue()
+    node.restart()
+    node.wait(LIFE_MS - 1)
+    assert node.accepts(ticket)
+    node.wait(1)
+    assert not node.accepts(ticket)
+
+
+def test_only_nodes_with_the_same_secret_accept_a_ticket() -> None:
+    """Equal users and passwords, as after a restore, do not make another node's ticket valid."""
+    ticket = Issuer(b"one").issue()
+    assert Issuer(b"one").accepts(ticket)
+    assert not Issuer(b"two").accepts(ticket)
+    assert not Issuer().accepts(Issuer().issue())
+
+
+def test_a_ticket_that_claims_a_longer_life_is_rejected() -> None:
+    """A signed ticket may come from a clock that is minutes ahead, but not from next year."""
+    issuer, node = Issuer(b"one"), Issuer(b"one")
+    issuer.wait(LIFE_MS_MAX - LIFE_MS)
+    assert node.accepts(issuer.issue())
+    issuer.wait(1)
+    assert not node.accepts(issuer.issue())
+
+
+def test_a_user_without_a_password_has_no_ticket() -> None:
+    """An empty hash is no secret, so nothing that is signed with it counts."""
+    node = Issuer(is_mixed=True)
+    with pytest.raises(UnauthenticatedError):
+        node._tickets.user_of(from_the_hash("", node.now_ms + 1000, "bob"))
+
+
+def test_tickets_survive_a_rotation_of_the_secret() -> None:
+    """Nodes at neighbouring steps accept each other's tickets; the old key ends with its last."""
+    node, thief = Issuer(b"one"), Issuer(b"one")
+    before = node.issue()
+    node.secrets = (b"one", b"two")
+    node.wait(0)
+    during = node.issue()
+    assert Issuer(b"one").accepts(during)
+    assert Issuer(b"two").accepts(during)
+    node.secrets = (b"two",)
+    node.restart()
+    node.wait(LIFE_MS - 1)
+    node.restart()
+    assert node.accepts(before)
+    node.wait(LIFE_MS_MAX - LIFE_MS + 1)
+    thief.wait(LIFE_MS_MAX)
+    assert not node.accepts(thief.issue())
+
+
+def test_tickets_survive_when_a_single_node_founds_a_cluster() -> None:
+    """The node's own key stays accepted, and new tickets are valid at the other nodes."""
+    node = Issuer()
+    before = node.issue()
+    node.secrets = (b"one",)
+    node.restart()
+    assert node.accepts(before)
+    assert Issuer(b"one").accepts(node.issue())
+
+
+def test_older_tickets_last_through_a_rolling_upgrade_and_no_longer() -> None:
+    """A node signs as older nodes do until the last has gone, however long that takes."""
+    node = Issuer(b"one", is_mixed=True, upgraded_at_ms=1)
+    node.wait(10 * LIFE_MS)
+    node.is_mixed = None
+    node.restart()
+    older = node.issue()
+    assert older == from_the_hash(HASH, node.now_ms + LIFE_MS)
+    assert node.accepts(from_a_node_that_knows_more := upgraded_ticket(node.now_ms))
+    node.is_mixed = False
+    node.wait(0)
+    assert node.issue() == from_a_node_that_knows_more
+    node.wait(LIFE_MS - 1)
+    node.restart()
+    assert node.accepts(older)
+    node.wait(LIFE_MS_MAX - LIFE_MS + 1)
+    node.restart()
+    assert not node.accepts_forged()
+
+
+def upgraded_ticket(now_ms: int) -> str:
+    node = Issuer(b"one")
+    node.now_ms = now_ms
+    return node.issue()
+
+
+def test_an_upgraded_single_node_accepts_older_tickets_for_one_life() -> None:
+    """Restarts do not extend the time."""
+    node = Issuer(upgraded_at_ms=1_000_000)
+    node.wait(LIFE_MS_MAX - 1)
+    node.restart()
+    assert node.accepts_forged()
+    node.wait(1)
+    node.restart()
+    assert not node.accepts_forged()
+
+
+def test_a_damaged_file_of_keys_stops_the_start() -> None:
+    """The error says what to do and quotes no key."""
+    node = Issuer()
+    asyncio.run(node.disk.append(FILE, [b"x"], sync=True))
+    with pytest.raises(ConfigError, match="ticket-keys in the data directory is damaged: delete"):
+        node.restart()
+
+
+def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
+    """No port accepts a ticket from the password hash, but for Nacos's just after an upgrade."""
+    issued: list[str] = []
+
+    async def statuses(served: Served, ticket: str) -> list[int]:
+        nacos = served.http["nacos"].get(
+            "/nacos/v1/ns/service/list", params={"accessToken": ticket, "pageNo": 1, "pageSize": 1}
+        )
+        consul = served.http["consul"].get("/v1/catalog/services", params={"token": ticket})
+        return [(await each).status_code for each in (nacos, consul)]
+
+    def forged(served: Served, life_ms: int) -> str:
+        hashed = served.node.access.password_hash("ann")
+        return from_the_hash(hashed, RealRuntime().wall_ms() + life_ms)
+
+    async def fresh(served: Served) -> None:
+        access = AccessAdministration(served.registry)
+        await access.set_user("ann", create=True, password="long enough", roles=["reader"])
+        form = {"username": "ann", "password": "long enough"}
+        answer = await served.http["nacos"].post("/nacos/v1/auth/login", data=form)
+        issued.append(answer.json()["accessToken"])
+        assert await statuses(served, issued[0]) == [200, 200]
+        assert await statuses(served, forged(served, 60_000)) == [403, 403]
+
+    async def upgraded(served: Served) -> None:
+        assert await statuses(served, issued[0]) == [200, 200]
+        assert await statuses(served, forged(served, LIFE_MS)) == [200, 403]
+        assert await statuses(served, forged(served, 2 * LIFE_MS)) == [403, 403]
+
+    with_protocols(tmp_path, "nacos consul", fresh, GUARDED | {"nacos.port": str(nacos_port())})
+    identity = tmp_path / "data" / "node.json"
+    fields = json.loads(identity.read_text())
+    assert fields.pop("upgraded_at_ms") == 0
+    identity.write_text(json.dumps(fields))
+    with_protocols(tmp_path, "nacos consul", upgraded, GUARDED | {"nacos.port": str(nacos_port())})
+    assert json.loads(identity.read_text())["upgraded_at_ms"] > 0
+
+
+def test_a_person_who_signs_on_has_no_ticket(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Their hash follows from public facts, and alone signs a ticket of version 0.2."""
+    issuer, hashed = Issuer(b"secret", is_mixed=True), f"{SIGNED_ON}digest"
+    assert issuer.accepts_forged()
+    monkeypatch.setattr(OnlyAnn, "password_hash", lambda *_: hashed)
+    assert not issuer.accepts(from_the_hash(hashed, issuer.now_ms + 1000))

@@ -1,0 +1,79 @@
+"""Fuzzing the HTTP API with valid and invalid requests generated from its OpenAPI description."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from generated_requests import DOCUMENT, GeneratedRequest, requests_for
+from support.web import Site
+
+from ssgovern.server.api.http.bodies import Problem
+from ssgovern.server.api.http.operation import Operation
+from ssgovern.server.api.http.operations import OPERATIONS
+
+
+async def ask(site: Site, request: GeneratedRequest) -> tuple[int, dict[str, str], bytes]:
+    """Call the application as the ASGI server would."""
+    sent: list[dict[str, Any]] = []
+    scope = {
+        "type": "http",
+        "method": request.method,
+        "raw_path": request.path,
+        "query_string": request.query,
+        "headers": request.headers,
+        "client": ("127.0.0.1", 1),
+    }
+    left = [{"type": "http.request", "body": request.body, "more_body": False}]
+
+    async def receive() -> dict[str, Any]:
+        if not left:
+            await asyncio.Event().wait()  # the client stays connected
+        return left.pop()
+
+    async def send(message: Any) -> None:
+        sent.append(message)
+
+    async with asyncio.timeout(20):
+        await site.front(scope, receive, send)
+    headers = {name.decode(): value.decode() for name, value in sent[0]["headers"]}
+    return sent[0]["status"], headers, b"".join(each.get("body", b"") for each in sent[1:])
+
+
+def takes_anything(operation: Operation) -> bool:
+    """Whether the description allows every input."""
+    return operation.body is None and not operation.query.model_fields
+
+
+@pytest.mark.parametrize(
+    ("operation", "mode"),
+    [
+        pytest.param(operation, mode, id=f"{operation.id}-{mode}")
+        for operation in OPERATIONS
+        for mode in ("positive", "negative")
+        if mode == "positive" or not takes_anything(operation)
+    ],
+)
+def test_no_request_makes_the_node_fail(
+    operation: Operation, mode: str, cache: pytest.Cache
+) -> None:
+    """Every response matches the OpenAPI description, and none is a 5xx."""
+    site = Site()
+    site.register("a", metadata={"k": "v"})
+    site.publish("x")
+    statuses = DOCUMENT["paths"][operation.path][operation.method.lower()]["responses"]
+    for request in requests_for(operation, mode, cache):
+        print(request)
+        status, headers, said = asyncio.run(ask(site, request))
+        assert status < 500, said
+        if status == 404 and b"no such path" in said:
+            continue  # wrong number of path segments
+        assert str(status) in statuses, said
+        if status >= 400:
+            assert headers["content-type"] == "application/problem+json"
+            Problem.model_validate_json(said, strict=True)
+        elif status < 300 and headers["content-type"] == "application/json":
+            operation.answer.model_validate_json(said, strict=True)
+        elif status < 300:
+            assert operation.raw, headers
