@@ -24,7 +24,7 @@ from benchmarks.sessions import Listener, close_all, no_push, open_one
 from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.cli.bench.load import DIGITS, Requests
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -42,8 +42,8 @@ from ssgovern.server.node.shards.hosted import HostedShards
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.server.node.shards.placement import ShardPlacement
 from ssgovern.server.node.shards.replica_driver import Snapshots
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import InstanceToRegister
 

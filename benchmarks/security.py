@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from ssgovern.server.node.tls.certificates import issue, make_ca, write_pem
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 from ssgovern.transport.tls import Trust, dial_tls
 from ssgovern.transport.tls_context import dialling_context
 

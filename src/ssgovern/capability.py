@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from ssgovern.server.api.native.connection import Handler
     from ssgovern.server.node.config.keys import Section
     from ssgovern.server.node.lifecycle import RunContext
-    from ssgovern.service.registry import RegistryService
+    from ssgovern.server.service.registry import RegistryService
     from ssgovern.sim.judges.capability import Judged
     from ssgovern.wire.pb.health_pb2 import NodeFacts
     from ssgovern.wire.pb.model_pb2 import Instance

@@ -20,6 +20,7 @@ MOVED = {
     "storage": "core.storage",
     "node": "server.node",
     "api": "server.api",
+    "service": "server.service",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

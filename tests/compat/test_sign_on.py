@@ -23,7 +23,7 @@ from support.forked import ForkedCommand, run_forked
 from support.ports import free_port
 from support.waiting import wait_until
 
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 
 PASSWORD = "a good long password"
 SECRET = "s3cret+with/odd=characters:%"

@@ -15,7 +15,7 @@ from support.ports import free_port
 from support.tutorials import Reader, blocks
 from support.waiting import wait_until
 
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 
 pytestmark = [
     pytest.mark.skipif(not BUILT.exists(), reason="Spring Cloud Alibaba is not built"),

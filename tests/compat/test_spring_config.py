@@ -18,7 +18,7 @@ from support.forked import run_forked
 from support.ports import free_port
 from support.waiting import wait_until
 
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 
 pytestmark = [
     pytest.mark.skipif(not BUILT.exists(), reason="the Config Server is not built"),

@@ -18,7 +18,7 @@ from support.proxies import Command
 
 import ssgovern
 from ssgovern.cli.exits import EXIT_UNREACHABLE
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 
 PORTS = ("http", "nacos", "eureka", "consul", "dns", "zookeeper", "seata")
 TELEMETRY_BYTES = 64 << 20

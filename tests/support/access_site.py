@@ -7,9 +7,9 @@ import httpx
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.auth import Gate
-from ssgovern.service.access import Access, token_hash
-from ssgovern.service.audit import Audit
-from ssgovern.service.roles import ACTIONS
+from ssgovern.server.service.access import Access, token_hash
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.roles import ACTIONS
 from support.web import Site
 
 SECRET = bytes(range(32)).hex()

@@ -15,7 +15,7 @@ from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 from support.nodes import serving
 from support.ports import free_port
 

@@ -31,9 +31,9 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
-from ssgovern.service.push import PushService
-from ssgovern.service.receiver import SubscriberIdentity
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.receiver import SubscriberIdentity
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import FrameReader, MessageAssembler, MessageType
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2

@@ -29,7 +29,7 @@ from ssgovern.server.node.config.keys import (
 )
 from ssgovern.server.node.node import Node, NodeReady
 from ssgovern.server.node.server import open_http, serve_protocols
-from ssgovern.service.node_tokens import NodeTokens
+from ssgovern.server.service.node_tokens import NodeTokens
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import key_to_wire

@@ -35,14 +35,14 @@ from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.services import changes_of, page_of_namespaces
 from ssgovern.server.api.remote_changes import RemoteChanges
-from ssgovern.service import validation
-from ssgovern.service.access import Access
-from ssgovern.service.audit import Audit
-from ssgovern.service.fitness import Fitness
-from ssgovern.service.health import TargetPolicy
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
-from ssgovern.service.search import find
+from ssgovern.server.service import validation
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.health import TargetPolicy
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.search import find
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import error_from_message, instance_from_wire, key_from_wire, key_to_wire

@@ -8,7 +8,7 @@ from ssgovern.core.replication.primary import Waiter
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import log_pb2
 
 CHARS_MAX = 2_000

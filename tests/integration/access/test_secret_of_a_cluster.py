@@ -17,7 +17,7 @@ from support.ports import free_port
 import ssgovern
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.values import ClusterStatus
-from ssgovern.service.access import new_token
+from ssgovern.server.service.access import new_token
 
 OLD, NEW = "what-all-nodes-share-at-first", "what-all-nodes-share-later-on"
 SECONDS_MAX = 30.0

@@ -17,7 +17,7 @@ from ssgovern.server.node.access.passwords import Passwords
 from ssgovern.server.node.access.store import load
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.membership.identity import Identity, create
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 
 
 def run(capsys: pytest.CaptureFixture[str], *args: str) -> tuple[int, str, str]:

@@ -21,7 +21,7 @@ from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.operating.audit import AuditTail
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.server.node.config.keys import AccessConfig, HttpConfig, config_keys
-from ssgovern.service.access import Principal, new_token
+from ssgovern.server.service.access import Principal, new_token
 from ssgovern.wire.pb import native_pb2
 
 ANN = Principal("ann", "user:ann")

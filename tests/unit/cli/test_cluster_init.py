@@ -23,7 +23,7 @@ from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.tls.certificates import read_certificates
 from ssgovern.server.node.tls.ports import read_material
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 
 THREE = "10.0.0.1 b.example [fd00::3]:7500"
 ALL_PORTS = "--ports nacos,eureka,consul=18500,zookeeper,dns,seata --seata-networks 10.1.0.0/16"

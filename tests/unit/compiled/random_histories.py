@@ -40,10 +40,10 @@ from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShards
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.server.node.shards.placement import ShardPlacement
-from ssgovern.service.access import Principal
-from ssgovern.service.audit import Audit
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.access import Principal
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.plans import with_knobs
 from ssgovern.wire.frames import Kind, MessageType, encode_frame

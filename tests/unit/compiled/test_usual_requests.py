@@ -12,8 +12,8 @@ import ssgovern
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.service.access import new_token
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.access import new_token
+from ssgovern.server.service.registry import RegistryService
 
 ROLE = Role("payers", (Grant("default", "pay*", ("register", "read")),))
 

@@ -15,8 +15,8 @@ from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model.hosts import Address, address_in, counted_as, is_loopback
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.node.config.values import networks
-from ssgovern.service.health import TargetPolicy
-from ssgovern.service.search import SearchText
+from ssgovern.server.service.health import TargetPolicy
+from ssgovern.server.service.search import SearchText
 from ssgovern.wire.pb import model_pb2
 
 _SPELLINGS = (

@@ -17,7 +17,7 @@ from ssgovern.capabilities.backup.settings import BackupSettings
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import health_pb2 as pb
 
 log = logging.getLogger("ssgovern.backup")

@@ -8,7 +8,7 @@ from typing import Any
 from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.service import validation
+from ssgovern.server.service import validation
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 

@@ -27,7 +27,7 @@ from ssgovern.capabilities.checks.scheduler import CheckResult
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.health import ProbeTarget, parse_target
 from ssgovern.model.hosts import Address, address_in, folded
-from ssgovern.service.health import TargetPolicy, literal_addresses
+from ssgovern.server.service.health import TargetPolicy, literal_addresses
 from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
 from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import model_pb2

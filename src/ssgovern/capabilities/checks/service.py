@@ -41,8 +41,13 @@ from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.lifecycle import RunContext
-from ssgovern.service.health import TargetPolicy, admit_checks, check_state, literal_addresses
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.health import (
+    TargetPolicy,
+    admit_checks,
+    check_state,
+    literal_addresses,
+)
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 

@@ -16,7 +16,7 @@ from ssgovern.capabilities.configuration.validating.formats import Surroundings,
 from ssgovern.errors import PermissionDeniedError, RevisionConflictError, UnavailableError
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.server.api.native.capabilities import NativeRequest
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

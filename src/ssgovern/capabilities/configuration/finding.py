@@ -19,8 +19,8 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import SHARDS, Reach, ServiceKey, ShardId, check_prefix, shard_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
-from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire, mask_to_wire
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire, mask_to_wire
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

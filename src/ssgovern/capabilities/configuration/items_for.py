@@ -41,9 +41,9 @@ from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.endpoints.listing import Primaries
 from ssgovern.server.api.http.request import WHO, note_changed
-from ssgovern.service.access import INTERNAL, Access, Principal, person_of
-from ssgovern.service.audit import Changed
-from ssgovern.service.fitness import Fitness
+from ssgovern.server.service.access import INTERNAL, Access, Principal, person_of
+from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.fitness import Fitness
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire, reach_to_wire

@@ -30,7 +30,7 @@ from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError,
 from ssgovern.model import Outcome, ServiceKey, check_name
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.service.audit import Changed
+from ssgovern.server.service.audit import Changed
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType

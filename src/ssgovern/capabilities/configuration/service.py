@@ -57,11 +57,11 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
-from ssgovern.service import validation
-from ssgovern.service.access import person_of
-from ssgovern.service.audit import Changed
-from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service import validation
+from ssgovern.server.service.access import person_of
+from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import health_pb2

@@ -42,7 +42,7 @@ from ssgovern.errors import (
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.service.access import INTERNAL, Principal
+from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 Edit = Callable[[Definition], None]

@@ -11,7 +11,7 @@ from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.key_copy import KeyCopy
 from ssgovern.model import Demand, Reach, ServiceKey
 from ssgovern.server.api.foreign.callers import Caller
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.wire.pb import model_pb2
 
 CREATOR = "creator"

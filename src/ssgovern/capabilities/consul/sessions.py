@@ -39,7 +39,7 @@ from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.server.api.foreign.topic_cache import CachedServices
 from ssgovern.server.api.http.endpoints.leases import registrar_of
-from ssgovern.service.access import INTERNAL, Principal
+from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2
 
 GROUP = "consul-sessions"

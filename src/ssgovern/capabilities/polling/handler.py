@@ -16,7 +16,7 @@ from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
 from ssgovern.server.api.http.request import WHO, ApiRequest
-from ssgovern.service.fitness import Dismissals
+from ssgovern.server.service.fitness import Dismissals
 
 
 async def follow(context: ApiContext, request: ApiRequest) -> Answer:

@@ -10,8 +10,8 @@ from ssgovern import limits
 from ssgovern.errors import UnavailableError
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.lifecycle import RunContext
-from ssgovern.service.fitness import Dismissals
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.fitness import Dismissals
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 
 if TYPE_CHECKING:

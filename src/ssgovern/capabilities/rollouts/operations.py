@@ -23,7 +23,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
-from ssgovern.service.access import person_of
+from ssgovern.server.service.access import person_of
 from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 
 _WRITE_TRIES = 5

@@ -30,9 +30,9 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.lifecycle import RunContext
-from ssgovern.service.access import Principal
-from ssgovern.service.audit import Audit
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.access import Principal
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.registry import RegistryService
 
 _logger = logging.getLogger("ssgovern.rollouts")
 

@@ -17,7 +17,7 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.hosts import Address, is_any, is_loopback, parse_address
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.derived import DerivedContent, DerivedItem
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 
 _logger = logging.getLogger("ssgovern.node")
 

@@ -24,7 +24,7 @@ from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import FORWARDED, PREFIX, Operation
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.server.api.http.sse import event_bytes
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 
 A = TypeVar("A", bound=TelemetryAnswer)
 

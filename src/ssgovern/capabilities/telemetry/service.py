@@ -28,8 +28,8 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.service.access import Access
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.tls import Trust
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import telemetry_pb2 as pb

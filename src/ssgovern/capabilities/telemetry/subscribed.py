@@ -19,8 +19,8 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.model.topics import split_group
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.service.receiver import PushReceiver
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import telemetry_pb2 as pb

@@ -17,7 +17,7 @@ from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Outcome, check_name
 from ssgovern.server.api.native.capabilities import NativeRequest
-from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
+from ssgovern.server.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 

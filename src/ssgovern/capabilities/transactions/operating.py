@@ -17,7 +17,7 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 if TYPE_CHECKING:
     from ssgovern.client.registry import Registry
     from ssgovern.server.api.cluster_client import ClusterClient
-    from ssgovern.service.access import Access, Principal
+    from ssgovern.server.service.access import Access, Principal
 
 _ACTIONS = {
     "retry": pb.InterveneRequest.RETRY,

@@ -28,7 +28,7 @@ from ssgovern.model import SHARDS, ShardId
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb
 from ssgovern.wire.records import APPLY_VERSION_WITH_STEP_RESULTS
 

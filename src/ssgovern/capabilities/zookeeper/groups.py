@@ -17,7 +17,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.derived import DerivedListing
 from ssgovern.server.api.foreign.topic_cache import CachedTopic
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _Folders = dict[str, dict[str, list[str]]]

@@ -34,7 +34,7 @@ from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.server.api.foreign.topic_cache import CachedServices, TopicCopy
 from ssgovern.server.api.http.endpoints.leases import registrar_of
-from ssgovern.service.access import INTERNAL, Principal
+from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _logger = logging.getLogger("ssgovern.node")

@@ -114,7 +114,7 @@ def _password(user: str, *, from_stdin: bool) -> tuple[str, bool]:
 
 
 def _for_cluster(directory: Path | None, *, as_json: bool) -> int:
-    from ssgovern.service.access import new_token
+    from ssgovern.server.service.access import new_token
 
     token = new_token(secrets.token_bytes)
     line = f"{token.id}:{token.hash.hex()}"

@@ -30,7 +30,7 @@ from ssgovern.health.nodes import facts_of
 from ssgovern.health.placement import health_of
 from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.pb import health_pb2 as pb
 
 _NAMESPACES_MAX = 100

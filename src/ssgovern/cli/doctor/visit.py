@@ -22,7 +22,7 @@ from ssgovern.health.nodes import Facts
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
-from ssgovern.service.placement import mask_of, mask_to_wire
+from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2

@@ -38,9 +38,9 @@ from ssgovern.server.node.metrics.node import (
 from ssgovern.server.node.metrics.shards import ShardMetrics
 from ssgovern.server.node.metrics.tls import TlsMetrics
 from ssgovern.server.node.node import Node
-from ssgovern.service.fitness import Fitness
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
 
 

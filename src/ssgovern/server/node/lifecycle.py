@@ -27,8 +27,8 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import Address
-from ssgovern.service.access import Access
-from ssgovern.service.audit import Audit
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.audit import Audit
 
 if TYPE_CHECKING:
     from ssgovern.server.api.foreign.context import ProtocolContext

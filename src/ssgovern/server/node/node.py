@@ -73,13 +73,13 @@ from ssgovern.server.node.shards.placement import ShardPlacement
 from ssgovern.server.node.shards.recovery import RecoveredShards, StartProgress, recover
 from ssgovern.server.node.shards.replication_sender import ReplicationLinks
 from ssgovern.server.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.service.access_audit import AuditedChange
-from ssgovern.service.audit import Audit
-from ssgovern.service.cluster_events import ClusterEvents
-from ssgovern.service.fitness import Fitness
-from ssgovern.service.lost import LostInstances
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.access_audit import AuditedChange
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.cluster_events import ClusterEvents
+from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.lost import LostInstances
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.overload import OverloadReport
 from ssgovern.version import __version__

@@ -15,8 +15,8 @@ from ssgovern import limits
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.metrics.histogram import Histogram
-from ssgovern.service.push import PushService
-from ssgovern.service.receiver import PushReceiver
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.receiver import PushReceiver
 from ssgovern.transport.signal import Signal
 
 _CHECK_INTERVAL_S = 0.1

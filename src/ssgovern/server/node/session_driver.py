@@ -16,7 +16,7 @@ from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import SessionUnknownError
 from ssgovern.model import Outcome, SessionId
 from ssgovern.server.api.native.server import NativeServer
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.frames import HEARTBEAT_PUSH
 from ssgovern.wire.pb import log_pb2
 

@@ -47,7 +47,7 @@ from ssgovern.server.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShard
 from ssgovern.server.node.shards.replica_driver import ReplicaDriver, _RunsWork
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.pb import native_pb2

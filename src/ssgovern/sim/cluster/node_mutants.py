@@ -20,10 +20,10 @@ from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.shards import snapshot_driver
-from ssgovern.service import validation
-from ssgovern.service.push import PushService
-from ssgovern.service.receiver import PushReceiver
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service import validation
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.sim.cluster.mutants import (
     ClusterMutant,
     acknowledges_before_sync,

@@ -12,7 +12,7 @@ from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import SessionId
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.taps import Taps
 from ssgovern.sim.world.process import Process

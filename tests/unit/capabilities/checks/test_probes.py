@@ -22,7 +22,7 @@ from support.ports import free_port
 from ssgovern.capabilities.checks.probes import NameLookups, probe
 from ssgovern.model.health import CheckState, HealthCheck
 from ssgovern.server.node.tls.certificates import write_pem
-from ssgovern.service.health import TargetPolicy
+from ssgovern.server.service.health import TargetPolicy
 from ssgovern.transport.http_probe import read_status
 from ssgovern.wire.codec import check_to_wire
 

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from ssgovern.capabilities.checks.probes import probe
-from ssgovern.service.health import TargetPolicy
+from ssgovern.server.service.health import TargetPolicy
 from ssgovern.wire.pb import model_pb2
 
 FIRST = "POST /old key"

@@ -32,7 +32,7 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.client.following.watches import Watches
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
-from ssgovern.service import push
+from ssgovern.server.service import push
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import native_pb2

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from ssgovern.capabilities.telemetry.service import TelemetryService
-from ssgovern.service.node_tokens import NodeTokens
+from ssgovern.server.service.node_tokens import NodeTokens
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 

@@ -32,7 +32,7 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
-from ssgovern.service.access import Access, Principal
+from ssgovern.server.service.access import Access, Principal
 
 EVIL = "<img/src=x/onerror=alert(1)>\"'&{0}"
 EVIL_TRACE, HUGE_TRACE = "ee" * 16, "cc" * 16

@@ -23,7 +23,7 @@ from ssgovern.core.controller.access import (
     decide_access,
 )
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 
 NOW_MS = 1_000_000
 HASH = bytes(range(32))

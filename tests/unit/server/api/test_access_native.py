@@ -26,7 +26,7 @@ from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.native.access import GUARDS, guarded
 from ssgovern.server.api.native.server import NativeServer
-from ssgovern.service.access import token_hash
+from ssgovern.server.service.access import token_hash
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType

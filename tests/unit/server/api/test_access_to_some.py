@@ -19,7 +19,7 @@ import ssgovern
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType

@@ -13,7 +13,7 @@ from support.nodes import Raw, RefusedError, Stage, simulate
 from ssgovern import limits
 from ssgovern.errors import ErrorCode, NotFoundError, Retry, UnavailableError
 from ssgovern.model import SHARDS, shard_of
-from ssgovern.service.placement import mask_of, mask_to_wire
+from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2

@@ -27,8 +27,8 @@ from ssgovern.errors import (
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.console.error_texts import fault
 from ssgovern.server.api.http.port.app import HttpApp
-from ssgovern.service.access import check_password
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.access import check_password
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 STATE = AccessState(

@@ -12,8 +12,8 @@ from ssgovern.model import NodeId, Reach, ServiceKey
 from ssgovern.server.api.http.console.connecting import NodePorts
 from ssgovern.server.api.http.console.menu import menu_of
 from ssgovern.server.api.http.console.namespaces import has_right_in
-from ssgovern.service.access import Principal
-from ssgovern.service.events import EventReads
+from ssgovern.server.service.access import Principal
+from ssgovern.server.service.events import EventReads
 from ssgovern.wire.pb import native_pb2
 
 

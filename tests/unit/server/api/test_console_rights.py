@@ -28,7 +28,7 @@ from ssgovern.server.api.http.console.access_forms import (
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import renderers
 from ssgovern.server.api.http.console.texts import LANGUAGES, Language
-from ssgovern.service.roles import ACTIONS, BUILT_IN
+from ssgovern.server.service.roles import ACTIONS, BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 STATE = AccessState(

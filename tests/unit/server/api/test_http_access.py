@@ -20,7 +20,7 @@ from ssgovern.server.api.http.operations import OPERATIONS
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.attempts import Attempts
 from ssgovern.server.api.http.port.auth import Gate
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.wire.pb import native_pb2
 
 

@@ -12,7 +12,7 @@ from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.core.controller.access import AccessState, Grant, Role, Token
 from ssgovern.errors import UnavailableError
 from ssgovern.server.api.http.port.auth import CSRF_HEADER
-from ssgovern.service.access import INTERNAL, Principal
+from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import native_pb2
 
 

@@ -36,8 +36,8 @@ from ssgovern.server.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, 
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.node.config.keys import HttpConfig
 from ssgovern.server.node.http import NodeBackend
-from ssgovern.service.access import Access, Principal
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.access import Access, Principal
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 

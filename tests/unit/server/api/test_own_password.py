@@ -14,7 +14,7 @@ from ssgovern.core.controller.access_codec import command_from_wire
 from ssgovern.errors import ErrorCode
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 PATH = "/do/me/password"

@@ -17,7 +17,7 @@ from ssgovern.errors import UnauthenticatedError, UnavailableError
 from ssgovern.server.api.http.sign_on import people
 from ssgovern.server.api.http.sign_on.provider import FlowSecrets, Provider
 from ssgovern.server.node.config import values
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 
 ISSUER = "https://id.example"
 KEY = ECKey.generate_key("P-256", {"kid": "a"})

@@ -13,8 +13,8 @@ from support.waiting import until
 from ssgovern import limits
 from ssgovern.errors import NotFoundError
 from ssgovern.server.node.access.audit_log import AuditLog
-from ssgovern.service.access import Principal
-from ssgovern.service.audit import Audit
+from ssgovern.server.service.access import Principal
+from ssgovern.server.service.audit import Audit
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import native_pb2
 

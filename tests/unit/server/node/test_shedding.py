@@ -10,7 +10,7 @@ import pytest
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.server.node.membership.degraded import watch_fitness
-from ssgovern.service.fitness import Fitness
+from ssgovern.server.service.fitness import Fitness
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 

@@ -63,7 +63,7 @@ from ssgovern.server.api.http.console.calls import (
 )
 from ssgovern.server.api.http.console.rendering import Renderer, View
 from ssgovern.server.api.http.console.site import Page, SearchSource, Site, action_response, html
-from ssgovern.service.access import person_of
+from ssgovern.server.service.access import person_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"

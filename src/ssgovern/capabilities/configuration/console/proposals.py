@@ -9,7 +9,7 @@ from ssgovern.capabilities.configuration.console.queries import ItemQueries
 from ssgovern.capabilities.configuration.content.difference import Diff
 from ssgovern.errors import SsGovernError
 from ssgovern.server.api.http.console.calls import ConsoleCall
-from ssgovern.service.access import person_of
+from ssgovern.server.service.access import person_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 Compare = Callable[[bytes, bytes], Awaitable[Diff]]

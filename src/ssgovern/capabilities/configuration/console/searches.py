@@ -21,7 +21,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.site import SearchHit, Site, place_of
-from ssgovern.service.placement import ALL_SHARDS, mask_to_wire
+from ssgovern.server.service.placement import ALL_SHARDS, mask_to_wire
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -12,7 +12,7 @@ from itertools import islice, zip_longest
 
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.difference import is_binary
-from ssgovern.service.audit import Changed
+from ssgovern.server.service.audit import Changed
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _LINES_MAX = 8

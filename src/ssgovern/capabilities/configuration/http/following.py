@@ -32,7 +32,7 @@ from ssgovern.server.api.http.endpoints.watching import BEAT, BEAT_S, CHECK_INTE
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.server.api.http.sse import event_bytes, failure
 from ssgovern.server.api.remote_changes import RemoteChanges
-from ssgovern.service.changes import ChangeBatch, TopicDelta
+from ssgovern.server.service.changes import ChangeBatch, TopicDelta
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

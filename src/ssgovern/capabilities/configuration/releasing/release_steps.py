@@ -19,8 +19,8 @@ from ssgovern.core.replication.primary import Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ServiceKey, ShardId, check_name, check_text, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.service import validation
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service import validation
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 

@@ -13,7 +13,7 @@ from ssgovern.capabilities.configuration.validating.validation import Text
 from ssgovern.errors import UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import SCHEMA
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -11,7 +11,7 @@ from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.grpc.http2 import framed
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.foreign.http import parse_json
-from ssgovern.service.access import TOKEN_PREFIX
+from ssgovern.server.service.access import TOKEN_PREFIX
 from ssgovern.wire.handmade import varint
 
 _Field = descriptor_pb2.FieldDescriptorProto

@@ -16,7 +16,7 @@ from ssgovern.core.registry.entries import Service
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.instance import version_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import model_pb2
 

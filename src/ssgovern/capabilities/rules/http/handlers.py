@@ -26,7 +26,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 
 
 async def store_of(context: ApiContext, request: ApiRequest, reading_with: str = READ) -> RuleStore:

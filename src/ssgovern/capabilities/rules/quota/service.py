@@ -14,8 +14,8 @@ from ssgovern.capabilities.rules.quota.counters import CounterTable
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.service import validation
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service import validation
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import model_pb2, quota_pb2
 
 LimitSide = Literal["callee", "caller"]

@@ -32,8 +32,8 @@ from ssgovern.errors import UnavailableError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.service.placement import check_holds, mask_of
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.placement import check_holds, mask_of
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import MessageType

@@ -11,7 +11,7 @@ from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
 from ssgovern.server.api.http.request import WHO, ApiRequest
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 
 _ALARMS = f"{PREFIX}/alarms"
 

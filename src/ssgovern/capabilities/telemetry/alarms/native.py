@@ -18,8 +18,8 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import telemetry_pb2 as pb

@@ -26,8 +26,8 @@ from ssgovern.capability import with_component
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.topics import SCHEMA, split_group
 from ssgovern.server.api.http.console.rendering import part
-from ssgovern.service.placement import check_holds, mask_of
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.placement import check_holds, mask_of
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _SLICE = 25

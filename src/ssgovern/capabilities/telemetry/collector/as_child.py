@@ -27,7 +27,7 @@ from ssgovern.server.node.config.keys import ServerConfig, with_all_sections
 from ssgovern.server.node.config.topology import parse_address
 from ssgovern.server.node.logs import set_up_logs
 from ssgovern.server.node.tls.ports import NodeTls
-from ssgovern.service.node_tokens import NodeTokens
+from ssgovern.server.service.node_tokens import NodeTokens
 
 log = logging.getLogger("ssgovern.telemetry")
 

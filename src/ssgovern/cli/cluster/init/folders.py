@@ -31,7 +31,7 @@ from ssgovern.model.hosts import Address, is_loopback
 from ssgovern.server.node.access.passwords import hash_now
 from ssgovern.server.node.access.store import content_of
 from ssgovern.server.node.tls.certificates import CertifiedKey, issue, make_ca
-from ssgovern.service.access import new_token, token_hash
+from ssgovern.server.service.access import new_token, token_hash
 
 Folder = dict[str, bytes]
 """The contents of files, by name."""

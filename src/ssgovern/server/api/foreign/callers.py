@@ -19,7 +19,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.server.api.foreign.tickets import TICKET_PREFIX, Tickets
 from ssgovern.server.api.http.port.attempts import Attempts
 from ssgovern.server.api.http.port.auth import PasswordVerifier
-from ssgovern.service.access import TOKEN_PREFIX, Access, Principal, wrong_login
+from ssgovern.server.service.access import TOKEN_PREFIX, Access, Principal, wrong_login
 
 _logger = logging.getLogger("ssgovern.node")
 

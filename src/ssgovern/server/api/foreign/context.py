@@ -23,8 +23,8 @@ from ssgovern.server.api.foreign.topic_cache import ItemCache, ServiceCache
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
-from ssgovern.service.access import Access
-from ssgovern.service.audit import Audit
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.audit import Audit
 from ssgovern.transport.admission import Admission, PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen

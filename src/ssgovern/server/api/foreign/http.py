@@ -32,9 +32,9 @@ from ssgovern.server.api.http.listening import ListenerLeft, Listeners
 from ssgovern.server.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.server.api.http.request import OPENED_EXTENSION, TIME_EXTENSION, headers_of
-from ssgovern.service.access import Access
-from ssgovern.service.audit import Audit
-from ssgovern.service.fitness import Dismissals, Fitness
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.fitness import Dismissals, Fitness
 
 log = logging.getLogger("ssgovern.http")
 

@@ -23,9 +23,9 @@ from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.topic_cache import ServiceCache
-from ssgovern.service.access import Access
-from ssgovern.service.audit import Audit, Changed
-from ssgovern.service.events import changes_between
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.audit import Audit, Changed
+from ssgovern.server.service.events import changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 

@@ -12,7 +12,7 @@ from ssgovern.client.following.watch import Target
 from ssgovern.client.operating.listing import list_services
 from ssgovern.model import SHARDS, Pattern, ServiceKey, ShardId, shard_of
 from ssgovern.server.api.http.backend import Backend
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import decode, key_to_wire
 from ssgovern.wire.pb import native_pb2, raw_pb2
 

@@ -20,8 +20,8 @@ from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model.hosts import counted_as
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.service.access import Access
-from ssgovern.service.fitness import Dismissals, Fitness
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.fitness import Dismissals, Fitness
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.overload import OverloadReport, Shortage
 from ssgovern.transport.shares import Shares

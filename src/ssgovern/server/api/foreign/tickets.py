@@ -15,7 +15,7 @@ from functools import lru_cache
 from ssgovern import limits
 from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import UnauthenticatedError
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 
 TICKET_PREFIX = "sst."
 LIFE_MS = 5 * 3_600_000

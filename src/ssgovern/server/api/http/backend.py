@@ -12,9 +12,9 @@ from typing import Any, Protocol
 from ssgovern.health.findings import Health
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.service.fitness import Fitness
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
 
 

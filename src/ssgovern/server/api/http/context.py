@@ -14,7 +14,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.watches import WaitingRequests
 from ssgovern.server.api.remote_changes import RemoteChanges
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.transport.worker_queue import WorkerQueue
 
 

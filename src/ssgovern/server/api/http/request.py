@@ -27,8 +27,8 @@ from ssgovern.model import Reach
 from ssgovern.model.hosts import counted_as
 from ssgovern.server.api.http.parameters import Ask
 from ssgovern.server.api.http.problems import RefusedError
-from ssgovern.service.access import Principal
-from ssgovern.service.audit import Changed
+from ssgovern.server.service.access import Principal
+from ssgovern.server.service.audit import Changed
 from ssgovern.text import coerce, decode_text
 
 M = TypeVar("M", bound=BaseModel)

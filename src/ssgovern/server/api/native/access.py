@@ -22,7 +22,7 @@ from ssgovern.model import Pattern, ServiceKey
 from ssgovern.model.topics import is_service
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import Handler, NativeConnection
-from ssgovern.service.access import TO_READ, TOKEN, Access, Principal
+from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal
 from ssgovern.wire.codec import decode, key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import applied_pb2, model_pb2, native_pb2

@@ -15,9 +15,9 @@ from ssgovern.core.registry.sessions import Connection, ServerSession
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import NodeId
 from ssgovern.server.api.native.connection import Handler, NativeConnection
-from ssgovern.service.events import EventReads
-from ssgovern.service.registry import RegistryService
-from ssgovern.service.session_reads import ConnectionSummary, SessionReads
+from ssgovern.server.service.events import EventReads
+from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.session_reads import ConnectionSummary, SessionReads
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType

@@ -12,7 +12,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import LogPosition
 from ssgovern.model.topics import is_service
 from ssgovern.server.api.native.connection import Handler, NativeConnection
-from ssgovern.service import validation
+from ssgovern.server.service import validation
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import applied_pb2

@@ -20,8 +20,8 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.connection import Handler, NativeConnection
-from ssgovern.service.audit import Changed
-from ssgovern.service.events import changes_between
+from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.events import changes_between
 from ssgovern.wire.codec import decode, key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2

@@ -33,10 +33,10 @@ from ssgovern.model import Outcome, Reach, ServiceKey
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import NativeConnection
-from ssgovern.service.access import Access, Principal
-from ssgovern.service.audit import Changed
-from ssgovern.service.receiver import PushReceiver
-from ssgovern.service.registry import RegistryService
+from ssgovern.server.service.access import Access, Principal
+from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType

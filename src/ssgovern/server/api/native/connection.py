@@ -49,12 +49,12 @@ from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.pacer import RequestPacer
 from ssgovern.server.api.native.parking import is_idle_read
 from ssgovern.server.api.read_queue import ReadQueue
-from ssgovern.service import validation
-from ssgovern.service.access import INTERNAL, Access, Principal
-from ssgovern.service.audit import Audit
-from ssgovern.service.push import PushService
-from ssgovern.service.receiver import SubscriberIdentity
-from ssgovern.service.registry import RegistrationStreak, RegistryService
+from ssgovern.server.service import validation
+from ssgovern.server.service.access import INTERNAL, Access, Principal
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.receiver import SubscriberIdentity
+from ssgovern.server.service.registry import RegistrationStreak, RegistryService
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import (

@@ -12,7 +12,7 @@ import asyncio
 from typing import Generic, Protocol, TypeVar
 
 from ssgovern import limits
-from ssgovern.service.placement import Placement
+from ssgovern.server.service.placement import Placement
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 
 

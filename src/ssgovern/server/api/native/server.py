@@ -41,11 +41,11 @@ from ssgovern.server.api.native.parking import Parking
 from ssgovern.server.api.native.peer import PeerAcceptor
 from ssgovern.server.api.native.replies import RetryEnd
 from ssgovern.server.api.read_queue import ReadQueue
-from ssgovern.service.access import TO_READ, TOKEN, Access, Principal
-from ssgovern.service.audit import Audit
-from ssgovern.service.push import PushService
-from ssgovern.service.registry import RegistryService
-from ssgovern.service.shard_reads import ShardReads
+from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.push import PushService
+from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.shard_reads import ShardReads
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.tls import TlsListener

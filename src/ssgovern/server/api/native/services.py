@@ -15,10 +15,10 @@ from ssgovern.errors import ErrorCode, InvalidArgumentError
 from ssgovern.model import SHARDS, LogPosition, Reach, ShardId, check_prefix
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import Handler, NativeConnection
-from ssgovern.service import validation
-from ssgovern.service.changes import read_changes
-from ssgovern.service.registry import RegistryService
-from ssgovern.service.search import find
+from ssgovern.server.service import validation
+from ssgovern.server.service.changes import read_changes
+from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.search import find
 from ssgovern.wire.codec import decode, error_from_message, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2, raw_pb2

@@ -18,7 +18,7 @@ from google.protobuf.json_format import ParseDict, ParseError
 
 from ssgovern import limits
 from ssgovern.runtime import Disk
-from ssgovern.service.audit import Audit, is_anonymous_failure
+from ssgovern.server.service.audit import Audit, is_anonymous_failure
 from ssgovern.wire.pb import native_pb2
 
 log = logging.getLogger("ssgovern.node")

@@ -21,7 +21,7 @@ from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets, Secr
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.server.node.membership.metadata import Metadata, MetadataChange
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.transport.handshake import PeerIdentity
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType

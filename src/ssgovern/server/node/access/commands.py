@@ -16,8 +16,8 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.runtime import Runtime
 from ssgovern.server.node.access.passwords import Passwords
-from ssgovern.service.access import TOKEN_PREFIX, Access, new_token
-from ssgovern.service.access_audit import AuditedChange, audited
+from ssgovern.server.service.access import TOKEN_PREFIX, Access, new_token
+from ssgovern.server.service.access_audit import AuditedChange, audited
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

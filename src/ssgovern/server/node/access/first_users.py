@@ -28,8 +28,8 @@ from ssgovern.runtime import Disk, Runtime
 from ssgovern.server.node.access import store
 from ssgovern.server.node.access.passwords import hash_now, verify_now
 from ssgovern.server.node.config.keys import AccessConfig, ServerConfig
-from ssgovern.service.access import Access, new_token
-from ssgovern.service.roles import BUILT_IN, role_named
+from ssgovern.server.service.access import Access, new_token
+from ssgovern.server.service.roles import BUILT_IN, role_named
 
 log = logging.getLogger("ssgovern.node")
 

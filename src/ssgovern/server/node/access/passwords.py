@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ssgovern import limits
 from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import OverloadedError
-from ssgovern.service.access import check_password
+from ssgovern.server.service.access import check_password
 
 _THREADS = 2
 

@@ -11,8 +11,8 @@ from ssgovern.runtime import Runtime
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import is_loopback
 from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets
-from ssgovern.service.access import Access
-from ssgovern.service.node_tokens import NodeTokens
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.node_tokens import NodeTokens
 
 log = logging.getLogger("ssgovern.node")
 

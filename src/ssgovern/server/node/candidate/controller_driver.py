@@ -69,7 +69,7 @@ from ssgovern.server.node.candidate.interfaces import ConsensusLog, PushLinks
 from ssgovern.server.node.candidate.metadata_feed import MetadataFeed
 from ssgovern.server.node.candidate.voters import change_candidates, demote_leaving
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.transport.signal import Signal
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import MessageType

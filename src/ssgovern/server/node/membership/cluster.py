@@ -57,8 +57,8 @@ from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShards
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.server.node.space import when_it_fits
-from ssgovern.service.access import Access
-from ssgovern.service.fitness import Fitness
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.fitness import Fitness
 from ssgovern.transport.handshake import PeerHello, PeerIdentity
 from ssgovern.transport.links import PeerLinks
 from ssgovern.transport.refusals import Refusals

@@ -22,7 +22,7 @@ from ssgovern.server.node.candidate.candidate import Candidate
 from ssgovern.server.node.membership.hand_over import hand_over_controller
 from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.service.fitness import Fitness
+from ssgovern.server.service.fitness import Fitness
 
 log = logging.getLogger("ssgovern.node")
 

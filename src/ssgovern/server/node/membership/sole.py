@@ -32,7 +32,7 @@ from ssgovern.server.node.config.topology import Address
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShards
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
 _SESSION = 1

@@ -19,7 +19,7 @@ from ssgovern.errors import ConfigError, UnauthenticatedError
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.server.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 
 HASH = "$argon2id$of ann"

@@ -18,10 +18,10 @@ from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Gr
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import Renderer, clock
-from ssgovern.service.access import check_password, role_names
-from ssgovern.service.access_audit import NEW_PASSWORD, grants_text
-from ssgovern.service.audit import Changed
-from ssgovern.service.roles import role_named
+from ssgovern.server.service.access import check_password, role_names
+from ssgovern.server.service.access_audit import NEW_PASSWORD, grants_text
+from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.roles import role_named
 
 Form = Mapping[str, Sequence[str]]
 """Submitted values by field name. A field may have several values."""

@@ -21,7 +21,7 @@ from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client
 from ssgovern.server.api.http.endpoints.writes import change
 from ssgovern.server.api.http.problems import RefusedError
 from ssgovern.server.api.http.request import CHANGED, WANTED, noted
-from ssgovern.service.audit import Changed
+from ssgovern.server.service.audit import Changed
 from ssgovern.wire.pb import native_pb2
 
 

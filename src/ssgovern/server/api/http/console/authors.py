@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextvars import ContextVar
 
 from ssgovern.model.authors import token_id_of, with_note
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 
 CURRENT_ACCESS: ContextVar[Access | None] = ContextVar("console access", default=None)
 """Set for each request, because the nodes of one process share their templates."""

@@ -20,7 +20,7 @@ from ssgovern.server.api.http.console.query_cache import QueryCache
 from ssgovern.server.api.http.console.rendering import Renderer
 from ssgovern.server.api.http.console.texts import LANGUAGES, Language, language_of
 from ssgovern.server.api.http.console.views import TableQuery
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 
 LANGUAGE_COOKIE = "ssgovern-language"
 FORM_BYTES_MAX = 64 << 10

@@ -20,7 +20,7 @@ from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.event_views import EventSelection, changes_of
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, span
 from ssgovern.server.api.http.console.texts import TEXTS
-from ssgovern.service.roles import BUILT_IN
+from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 _BEHIND_S = 2.5

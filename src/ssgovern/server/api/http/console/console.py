@@ -78,9 +78,9 @@ from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.console.texts import LANGUAGES
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import RefusedError, refusal
-from ssgovern.service.access import Access, Principal
-from ssgovern.service.audit import Changed
-from ssgovern.service.roles import ACTIONS, BUILT_IN
+from ssgovern.server.service.access import Access, Principal
+from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.roles import ACTIONS, BUILT_IN
 from ssgovern.version import __version__
 
 log = logging.getLogger("ssgovern.http")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.server.api.http.console.extensions import MENU_GROUPS, MenuEntry, extensions
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 
 _OWN = (
     ("services", "applications", ""),

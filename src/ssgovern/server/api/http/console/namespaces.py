@@ -16,7 +16,7 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.request import cookie_in
-from ssgovern.service.access import Principal
+from ssgovern.server.service.access import Principal
 
 COOKIE = "ssgovern-namespace"
 ALL = "*"

@@ -10,7 +10,7 @@ import re
 
 from ssgovern import limits
 from ssgovern.core.controller.access import ANY, Grant, Role
-from ssgovern.service.roles import ACTIONS
+from ssgovern.server.service.roles import ACTIONS
 
 _VIEWER = ("read", "config-read", "telemetry-read", "transactions-read")
 _PROGRAM = ("register", "telemetry-write", "transactions-begin", "transactions-serve")

@@ -23,7 +23,7 @@ from ssgovern.client.operating.subscribers import ServiceSubscribers
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.service.placement import mask_of, mask_to_wire
+from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_from_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2

@@ -18,7 +18,7 @@ from ssgovern.server.api.http.console.rendering import View
 from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.console.views import UNSTEERED, ServiceFlag, Steered
 from ssgovern.server.api.http.port.routing import Routes
-from ssgovern.service.access import Access
+from ssgovern.server.service.access import Access
 from ssgovern.transport.worker_queue import WorkerQueue
 
 Handler = Callable[[ConsoleCall], Awaitable[Response]]

@@ -22,7 +22,7 @@ from ssgovern.model import SHARDS, LogPosition, NodeId, Reach, ServiceKey, Shard
 from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console.rates import Rates
-from ssgovern.service.placement import mask_of, mask_to_wire
+from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

@@ -23,7 +23,7 @@ from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console.query_cache import Instances
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 from ssgovern.server.api.http.console.summary import ClusterSummary, ServiceCounts
-from ssgovern.service.search import SearchText
+from ssgovern.server.service.search import SearchText
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 

@@ -51,8 +51,8 @@ from ssgovern.server.api.http.endpoints.watching import (
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.server.api.http.sse import event_bytes, failure
 from ssgovern.server.api.remote_changes import RemoteChanges
-from ssgovern.service.changes import ChangeBatch, TopicDelta, read_changes
-from ssgovern.service.placement import ALL_SHARDS
+from ssgovern.server.service.changes import ChangeBatch, TopicDelta, read_changes
+from ssgovern.server.service.placement import ALL_SHARDS
 from ssgovern.wire.codec import key_from_wire, pattern_to_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2

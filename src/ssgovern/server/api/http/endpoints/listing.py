@@ -28,7 +28,7 @@ from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.server.api.native.services import page_of_namespaces
-from ssgovern.service.placement import ALL_SHARDS, Placement, mask_of, mask_to_wire
+from ssgovern.server.service.placement import ALL_SHARDS, Placement, mask_of, mask_to_wire
 from ssgovern.wire.codec import reach_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2

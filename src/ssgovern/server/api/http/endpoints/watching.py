@@ -31,7 +31,7 @@ from ssgovern.server.api.http.endpoints import reads
 from ssgovern.server.api.http.endpoints.reads import instance_body, is_here, key_of, position_here
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.server.api.http.sse import event_bytes, failure
-from ssgovern.service.receiver import SubscriberIdentity
+from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import model_pb2
 

@@ -34,7 +34,7 @@ from ssgovern.server.api.http.endpoints.reads import (
 )
 from ssgovern.server.api.http.problems import RefusedError
 from ssgovern.server.api.http.request import ApiRequest, note_changed, wanted_revision, wants_absent
-from ssgovern.service.events import changes_between
+from ssgovern.server.service.events import changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 # --- registering --------------------------------------------------------------------------

@@ -47,8 +47,8 @@ from ssgovern.server.api.http.operation import (
 from ssgovern.server.api.http.port.attempts import Attempts
 from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.server.api.http.request import WHO, ApiRequest, cookie_in, headers_of
-from ssgovern.service.access import Access, Principal, wrong_login
-from ssgovern.service.audit import Audit, Changed
+from ssgovern.server.service.access import Access, Principal, wrong_login
+from ssgovern.server.service.audit import Audit, Changed
 
 LOGIN_PATH, LOGOUT_PATH = "/login", "/logout"
 SIGN_ON_PATH = f"{LOGIN_PATH}/sso"

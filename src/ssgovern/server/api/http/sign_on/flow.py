@@ -29,7 +29,7 @@ from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.server.api.http.request import cookie_in
 from ssgovern.server.api.http.sign_on import people
 from ssgovern.server.api.http.sign_on.provider import FlowSecrets, Provider
-from ssgovern.service.roles import role_named
+from ssgovern.server.service.roles import role_named
 
 log = logging.getLogger("ssgovern.http")
 

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from ssgovern import limits
 from ssgovern.core.controller.access import ANY, SIGNED_ON, AccessState, User
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.service.roles import role_named
+from ssgovern.server.service.roles import role_named
 
 Claims = Mapping[str, object]
 _GROUPS_SHOWN = 20

@@ -1,0 +1,620 @@
+"""Tracks the positions that subscribers have applied, and requests that wait for a position.
+
+Subscribers may report the position they have applied for each service (`PushReceiver.applied` is
+None for those that never report). This module finds the subscribers that lag and asks them to
+report. It runs no task: the push driver calls `check_wait` and `request_reports`. All state is
+local and in memory.
+
+Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
+position. That includes a subscriber that disconnected recently but still has a live session. A wait
+is answered exactly once, by its deadline. Memory is bounded per subscriber and in total; if a
+needed report was evicted, the service is pushed again.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Iterable
+from functools import lru_cache
+from heapq import nsmallest
+from itertools import islice
+from typing import NamedTuple, Protocol
+
+from ssgovern import limits
+from ssgovern.core.registry.state import ShardState
+from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
+from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
+from ssgovern.model.topics import UNVERSIONED, Usage, split_group
+from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.registry import RegistryService
+from ssgovern.transport.shares import Shares
+from ssgovern.wire.frames import Kind, MessageType, encode_frame
+from ssgovern.wire.pb import applied_pb2
+
+_REPUSH_S = 0.5
+"""Seconds to wait for a requested report before pushing the service to the subscriber again."""
+_ROUSE_S = 0.25
+"""After lagging for this many seconds, a quiet subscriber is asked to send a heartbeat.
+
+A quiet subscriber is one that normally sends heartbeats less often.
+"""
+_UINT32_MAX = (1 << 32) - 1
+"""The largest lag that fits into the `behind_ms` field: about 50 days."""
+_REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
+
+Answer = Callable[[applied_pb2.AwaitAppliedResponse], None]
+
+
+class PushQueue(Protocol):
+    """The part of `PushService` that tracks undelivered pushes."""
+
+    subscriptions: SubscriptionTable[PushReceiver]
+
+    def is_unsent(self, key: ServiceKey) -> bool:
+        """Whether a change of a service is queued or being pushed."""
+
+    def is_behind(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
+        """Whether a subscriber has missed a push of a service."""
+
+    def resend(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
+        """Push a service to a subscriber again, starting at `known`."""
+
+
+class _Departed(NamedTuple):
+    """A subscriber's subscriptions and applied positions at the time it disconnected."""
+
+    session_id: SessionId
+    client_name: str
+    address: str
+    targets: tuple[Target, ...]
+    applied: dict[ServiceKey, LogPosition]
+    until_s: float
+
+
+class _Laggards(NamedTuple):
+    """The subscribers that have not applied a position."""
+
+    connected: dict[PushReceiver, None]
+    departed: list[_Departed]
+
+    def __bool__(self) -> bool:
+        return bool(self.connected or self.departed)
+
+
+class Wait:
+    """A request that waits until all subscribers have applied a position."""
+
+    __slots__ = (
+        "answer",
+        "deadline_s",
+        "is_over",
+        "key",
+        "laggards",
+        "lagging_since_s",
+        "position",
+        "prompted",
+        "reported",
+        "target",
+        "who",
+    )
+
+    def __init__(
+        self, key: ServiceKey, position: LogPosition, deadline_s: float, answer: Answer, who: str
+    ) -> None:
+        self.who = who
+        self.key = key
+        self.position = position
+        self.deadline_s = deadline_s
+        self.answer = answer
+        self.target: LogPosition | None = None
+        """The position that subscribers must reach; None until this node applies `position`."""
+        self.laggards: _Laggards | None = None
+        """The subscribers that lagged at the last check, or None if there has been no check yet."""
+        self.lagging_since_s = math.inf
+        """When a check first found lagging subscribers."""
+        self.prompted: dict[PushReceiver, float] = {}
+        """For each subscriber, when this wait asked it to report its position.
+
+        The time is replaced by infinity once the service has been pushed to that subscriber again.
+        """
+        self.reported: dict[PushReceiver, None] = {}
+        """The subscribers that have reported applying the position `target`.
+
+        The wait keeps this record itself, because the node may evict a subscriber's report from
+        memory before the wait ends.
+        """
+        self.is_over = False
+
+    def __repr__(self) -> str:
+        return f"<Wait {self.key} {self.position!r} for {self.laggards}>"
+
+
+class AppliedPositions:
+    """The applied positions of one node's subscribers."""
+
+    def __init__(self, registry: RegistryService, push: PushQueue) -> None:
+        self._registry = registry
+        self._push = push
+        self._waits: dict[ServiceKey, dict[Wait, None]] = {}
+        self._shares: Shares[str] = Shares(limits.AWAIT_APPLIED_MAX)
+        self._asking: dict[PushReceiver, None] = {}
+        self._departed: dict[PushReceiver, _Departed] = {}
+        self._usages: dict[PushReceiver, dict[ServiceKey, Usage]] = {}
+        """The version that each subscriber uses or has rejected, for topics that have versions.
+
+        An entry is evicted together with the subscriber's applied position for that topic.
+        """
+        self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
+        """Recently pushed positions of each service, with the time each was queued."""
+        self.wake: Callable[[], None] = _nothing
+        """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
+        self.on_delay: Callable[[float], None] = _ignore
+        """Called with the delay, in seconds, from a commit until a subscriber has applied it."""
+        self.unconfirmed_ports: Callable[[ServiceKey], Iterable[str]] = lambda _key: ()
+        """Names the ports through which clients that confirm nothing may have read a service."""
+        self.foreign_followers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]]
+        self.foreign_followers = lambda _key: ()
+        """Lists the clients that follow a topic through other ports. Waits do not count them."""
+
+    def __repr__(self) -> str:
+        return (
+            f"<AppliedPositions waits={self.waits} departed={len(self._departed)} "
+            f"recent={len(self._recent)}>"
+        )
+
+    # --- pushes and reports ----------------------------------------------------------------
+
+    def on_push(self, key: ServiceKey, position: LogPosition, offered_s: float) -> None:
+        """Record that a change is being pushed."""
+        changes = self._recent.get(key)
+        if changes is None:
+            changes = self._recent[key] = []
+            if len(self._recent) > limits.APPLIED_CHANGES_MAX:
+                self._recent.popitem(last=False)
+        else:
+            self._recent.move_to_end(key)
+        changes.append((position, offered_s))
+        del changes[: -limits.APPLIED_CHANGES_PER_SERVICE_MAX]
+        if self._waits and key in self._waits:
+            self.wake()
+
+    def on_report(
+        self, subscriber: PushReceiver, report: applied_pb2.Applied, now_s: float
+    ) -> None:
+        """Record a subscriber's report, ignoring services that it is not subscribed to."""
+        applied = subscriber.applied
+        if applied is None:
+            applied = subscriber.applied = {}
+        for each in report.services:
+            service = each.service
+            key = ServiceKey(service.namespace, service.group, service.service)
+            if not self._follows(subscriber, key):
+                continue
+            key = self._push.subscriptions.shared_key(key)
+            position = _shared_position(each.epoch, each.revision)
+            pushed = self._recent.get(key)
+            if pushed is not None and pushed[-1][0] == position and position != applied.get(key):
+                offered_s = pushed[-1][1]
+                self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
+            # Reinsert, so that the newest report is evicted last.
+            applied.pop(key, None)
+            applied[key] = position
+            if each.version or each.rejection:
+                rejection = each.rejection[: limits.REJECTION_CHARS_MAX]
+                warning = each.warning[: limits.REJECTION_CHARS_MAX]
+                usage = Usage(each.version, rejection, each.rejected_revision, warning)
+                self._usages.setdefault(subscriber, {})[key] = usage
+            elif subscriber in self._usages:
+                self._usages[subscriber].pop(key, None)
+            if self._waits and (waits := self._waits.get(key)):
+                self._on_progress(waits, subscriber, position)
+        while len(applied) > limits.APPLIED_SERVICES_MAX:
+            self._evict(subscriber, next(iter(applied)))
+
+    def _evict(self, subscriber: PushReceiver, key: ServiceKey) -> None:
+        for reports in (subscriber.applied, self._usages.get(subscriber)):
+            if reports:
+                reports.pop(key, None)
+
+    def _usage(self, subscriber: PushReceiver, key: ServiceKey) -> Usage:
+        usages = self._usages.get(subscriber)
+        return UNVERSIONED if usages is None else usages.get(key, UNVERSIONED)
+
+    def _on_progress(
+        self, waits: dict[Wait, None], subscriber: PushReceiver, position: LogPosition
+    ) -> None:
+        for wait in waits:
+            if wait.laggards is None or wait.target is None or position < wait.target:
+                continue
+            wait.laggards.connected.pop(subscriber, None)
+            wait.reported[subscriber] = None
+            if not wait.laggards:
+                self.wake()
+
+    def _follows(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
+        return self._push.subscriptions.follows(subscriber, key)
+
+    def unsubscribed(self, subscriber: PushReceiver, target: Target) -> None:
+        """Handle the end of one subscription."""
+        applied = subscriber.applied
+        if applied and isinstance(target, ServiceKey) and not self._follows(subscriber, target):
+            self._evict(subscriber, target)
+        self.wake_waits()
+
+    def gone(self, subscriber: PushReceiver, targets: Iterable[Target], now_s: float) -> None:
+        """Remember a disconnected subscriber, so that waits still count it for a while.
+
+        The client may keep routing by its cached instance lists while its session is alive.
+        """
+        self._asking.pop(subscriber, None)
+        self._usages.pop(subscriber, None)
+        for departed in list(islice(self._departed, 64)):
+            if self._departed[departed].until_s > now_s:
+                break
+            del self._departed[departed]
+        followed = tuple(dict.fromkeys(targets))
+        if subscriber.applied is not None and followed:
+            who = subscriber.who
+            self._departed[subscriber] = _Departed(
+                who.session_id,
+                who.client_name,
+                who.address,
+                followed,
+                subscriber.applied,
+                now_s + limits.APPLIED_DEPARTED_MS / 1000.0,
+            )
+            if len(self._departed) > limits.CONNECTIONS_MAX:
+                del self._departed[next(iter(self._departed))]
+        self.wake_waits()
+
+    # --- waiting ---------------------------------------------------------------------------
+
+    @property
+    def waits(self) -> int:
+        """Number of pending waits."""
+        return len(self._shares)
+
+    def wake_waits(self) -> None:
+        """Schedule a check of the pending waits, if there are any."""
+        if self._waits:
+            self.wake()
+
+    def wait(
+        self,
+        key: ServiceKey,
+        position: LogPosition,
+        deadline_s: float,
+        answer: Answer,
+        who: str = "",
+    ) -> Wait:
+        """Call `answer` when all subscribers have applied a position, or at the deadline.
+
+        `who` identifies the client, because each client may have only a limited number of waits.
+        Raises OverloadedError.
+        """
+        self._shares.check(who, "requests wait for subscribers of this node")
+        wait = Wait(key, position, deadline_s, answer, who)
+        self._waits.setdefault(key, {})[wait] = None
+        self._shares.acquire(who)
+        self.wake()
+        return wait
+
+    def waiting(self) -> list[Wait]:
+        """Return the pending waits."""
+        return [wait for waits in self._waits.values() for wait in waits]
+
+    def check_wait(self, wait: Wait, now_s: float) -> None:
+        """Answer a wait that has succeeded or timed out; else ask lagging subscribers to report.
+
+        Takes time linear in the number of subscribers.
+        """
+        if not wait.is_over and (self._is_applied(wait, now_s) or now_s >= wait.deadline_s):
+            self._end(wait)
+            wait.answer(self._answer(wait, now_s))
+
+    def _end(self, wait: Wait) -> None:
+        wait.is_over = True
+        self._shares.release(wait.who)
+        waits = self._waits[wait.key]
+        del waits[wait]
+        if not waits:
+            del self._waits[wait.key]
+
+    def _is_applied(self, wait: Wait, now_s: float) -> bool:
+        """Whether all subscribers have applied the position; if not, prompt the lagging ones."""
+        if wait.target is None:
+            wait.target = self._target(wait.key, wait.position)
+            if wait.target is None:
+                return False
+        laggards = wait.laggards
+        if laggards is not None:
+            self._forget_gone(wait.key, laggards)
+            laggards.departed[:] = self._still_away(laggards.departed, wait.key, now_s)
+        if not laggards:
+            # Recompute before reporting success: subscribers may have come or gone meanwhile.
+            laggards = wait.laggards = self._lacking(wait, now_s)
+        if laggards:
+            self._prompt(wait, laggards, now_s)
+            self._rouse(wait, laggards, now_s)
+        return not laggards
+
+    def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
+        """Return the position that a subscriber must report to satisfy a wait for `position`.
+
+        If the service last changed before `position`, the result is the position of that change,
+        because no later position was pushed for the service. Returns None if this node has not
+        applied `position` yet.
+        """
+        if not self._registry.placement.holds(shard_of(*key)):
+            return position
+        state = self._registry.state_of(key)
+        if state.position < position:
+            return None
+        service = state.topic(key)
+        if service is None or service.revision > position.revision:
+            return position
+        return min(position, position_at(state, service.revision))
+
+    def _lacking(self, wait: Wait, now_s: float) -> _Laggards:
+        key, target = wait.key, wait.target or wait.position
+        connected = {
+            each: None
+            for each in self._audience(key)
+            if each.applied is not None
+            and each.applied.get(key, ORIGIN) < target
+            and each not in wait.reported
+        }
+        departed = [
+            each
+            for subscriber, each in self._departed.items()
+            if each.applied.get(key, ORIGIN) < target
+            and subscriber not in wait.reported
+            and any(_covers(followed, key) for followed in each.targets)
+        ]
+        return _Laggards(connected, self._still_away(departed, key, now_s))
+
+    def _still_away(
+        self, departed: list[_Departed], key: ServiceKey, now_s: float
+    ) -> list[_Departed]:
+        """Return the disconnected subscribers that a wait must still count.
+
+        A subscriber counts if it disconnected recently, its session is alive, and it has not
+        resubscribed on this node.
+        """
+        if not departed:
+            return departed
+        # Build the set once: thousands of subscribers may have disconnected together.
+        back = {each.who.session_id for each in self._audience(key)}
+        find = self._registry.sessions.find
+        return [
+            each
+            for each in departed
+            if now_s < each.until_s
+            and each.session_id not in back
+            and (session := find(each.session_id)) is not None
+            and not session.ended
+        ]
+
+    def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
+        for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
+            del laggards.connected[subscriber]
+            # A subscriber that has disconnected is dropped here, but the wait still counts it,
+            # because `_lacking` finds it in `_departed`.
+
+    def _audience(self, key: ServiceKey) -> list[PushReceiver]:
+        return self._push.subscriptions.audience(key)
+
+    def _prompt(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
+        """Ask lagging subscribers to report; push again to those whose position is unknown."""
+        push, key, prompted = self._push, wait.key, wait.prompted
+        if push.is_unsent(key):
+            return
+        exists = self._registry.state_of(key).topic(key) is not None
+        for subscriber in laggards.connected:
+            if push.is_behind(subscriber, key):
+                continue
+            prompted_s = prompted.get(subscriber)
+            if prompted_s is None:
+                prompted[subscriber] = now_s
+                self._asking[subscriber] = None
+                continue
+            known = (subscriber.applied or {}).get(key)
+            if now_s - prompted_s < _REPUSH_S or (exists and known is not None):
+                continue
+            # The subscriber's position is unknown (its report may have been evicted), or the
+            # service no longer exists. Push the service again to get a fresh report.
+            prompted[subscriber] = math.inf
+            push.resend(subscriber, key, known or ORIGIN)
+            self._asking[subscriber] = None
+
+    def _rouse(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
+        """Request a heartbeat from each lagging subscriber whose session is quiet.
+
+        A quiet session sends heartbeats rarely. Asking for one makes a dead subscriber expire
+        within a normal TTL.
+        """
+        wait.lagging_since_s = min(wait.lagging_since_s, now_s)
+        if now_s - wait.lagging_since_s < _ROUSE_S:
+            return
+        sessions = self._registry.sessions
+        for subscriber in laggards.connected:
+            if (session := sessions.find(subscriber.who.session_id)) is not None:
+                sessions.rouse(session, now_s * 1000.0)
+
+    def request_reports(self) -> bool:
+        """Send one batch of report requests; return whether more may remain."""
+        sent = 0
+        for subscriber in list(self._asking):
+            if subscriber.behind:
+                # Ask this subscriber later, once the pushes it missed have been sent.
+                continue
+            del self._asking[subscriber]
+            if subscriber.can_push:
+                subscriber.send_push(_REPORT_REQUEST)
+            sent += 1
+            if sent == limits.FAN_OUT_SLICE:
+                return True
+        return False
+
+    # --- answers ---------------------------------------------------------------------------
+
+    def _answer(self, wait: Wait, now_s: float) -> applied_pb2.AwaitAppliedResponse:
+        key = wait.key
+        audience = self._audience(key)
+        silent = [each for each in audience if each.applied is None]
+        laggards = self._lacking(wait, now_s)
+        # Count only the subscribers that rejected the awaited revision or a later one. A rejection
+        # of an earlier version does not concern this wait. A subscriber can still report one if the
+        # corrected version was published only to other subscribers.
+        awaited = max(1, (wait.target or wait.position).revision)
+        rejected = [
+            each for each in audience if self._usage(each, key).rejected_revision >= awaited
+        ]
+        named = limits.AWAIT_APPLIED_NAMED_MAX
+        response = applied_pb2.AwaitAppliedResponse(
+            applied=not laggards and wait.target is not None,
+            lacking_total=len(laggards.connected) + len(laggards.departed),
+            silent_total=len(silent),
+            subscribers_total=len(audience) + len(laggards.departed),
+            node_lacks=wait.target is None,
+            rejected=[self._row(each, key, now_s) for each in rejected[:named]],
+            rejected_total=len(rejected),
+            unconfirmed_ports=self.unconfirmed_ports(key),
+        )
+        for each in islice(laggards.connected, named):
+            response.lacking.append(self._row(each, key, now_s))
+        for gone in laggards.departed[: max(0, named - len(response.lacking))]:
+            response.lacking.append(_departed_row(gone, key))
+        for each in silent[:named]:
+            response.silent.append(self._row(each, key, now_s))
+        return response
+
+    def page(
+        self, key: ServiceKey, after: bytes, size: int, now_s: float, *, of_ports: bool = False
+    ) -> applied_pb2.SubscribersResponse:
+        """Return a page of a service's subscribers, ordered by session id.
+
+        An item's followers always include the clients of other ports, and a service's subscribers
+        do so with `of_ports`.
+        """
+        behind = (each for each in self._audience(key) if each.who.session_id > after)
+        found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
+        rows = [self._row(each, key, now_s) for each in found]
+        if of_ports or split_group(key.group)[0]:
+            rows += (each for each in self.foreign_followers(key) if each.session_id > after)
+        rows.sort(key=lambda each: each.session_id)
+        response = applied_pb2.SubscribersResponse(
+            subscribers=rows[:size], unconfirmed_ports=self.unconfirmed_ports(key)
+        )
+        if len(rows) > size:
+            response.next_after = rows[size - 1].session_id
+        response.epoch, response.revision = self._latest(key)
+        return response
+
+    def _latest(self, key: ServiceKey) -> LogPosition:
+        """Return the position of a service's last change, or ORIGIN if it is not known."""
+        if not self._registry.placement.holds(shard_of(*key)):
+            return ORIGIN
+        state = self._registry.state_of(key)
+        service = state.topic(key)
+        return ORIGIN if service is None else position_at(state, service.revision)
+
+    def _row(
+        self, subscriber: PushReceiver, key: ServiceKey, now_s: float
+    ) -> applied_pb2.ServiceSubscriber:
+        who, applied = subscriber.who, subscriber.applied
+        row = applied_pb2.ServiceSubscriber(
+            session_id=who.session_id,
+            client_name=who.client_name,
+            address=who.address,
+            says=applied is not None,
+            features=who.features,
+            roles=who.roles,
+        )
+        if applied is not None:
+            position = applied.get(key, ORIGIN)
+            row.epoch, row.revision = position
+            row.version, row.rejection, _, row.warning = self._usage(subscriber, key)
+            since_s = self._lacks_since(key, applied)
+            if since_s is not None:
+                row.behind_ms = min(max(1, int((now_s - since_s) * 1000.0)), _UINT32_MAX)
+        return row
+
+    def _lacks_since(self, key: ServiceKey, applied: dict[ServiceKey, LogPosition]) -> float | None:
+        has = applied.get(key)
+        if has is None and len(applied) >= limits.APPLIED_SERVICES_MAX:
+            # The lag is unknown: the subscriber's report on this service may have been evicted.
+            return None
+        for position, offered_s in self._recent.get(key, ()):
+            if position > (has or ORIGIN):
+                return offered_s
+        return None
+
+    def longest_lag_s(self, now_s: float) -> float:
+        """Return the longest time that any subscriber has lagged behind a recent change.
+
+        Scans a bounded number of subscribers, oldest changes first. Once all subscribers of a
+        service are up to date, the service is skipped until it changes again.
+        """
+        longest_s, room = 0.0, limits.APPLIED_SCAN_MAX
+        for key in list(self._recent):
+            lacking = False
+            for subscriber in self._audience(key):
+                room -= 1
+                if subscriber.applied is not None:
+                    since_s = self._lacks_since(key, subscriber.applied)
+                    if since_s is not None:
+                        lacking = True
+                        longest_s = max(longest_s, now_s - since_s)
+            if not lacking:
+                del self._recent[key]
+            if room <= 0:
+                break
+        return longest_s
+
+
+@lru_cache(maxsize=4096)
+def _shared_position(epoch: int, revision: int) -> LogPosition:
+    """Return a cached position object, so that subscribers at the same position share one.
+
+    This saves memory.
+    """
+    return LogPosition(epoch, revision)
+
+
+def _departed_row(gone: _Departed, key: ServiceKey) -> applied_pb2.ServiceSubscriber:
+    position = gone.applied.get(key, ORIGIN)
+    return applied_pb2.ServiceSubscriber(
+        session_id=gone.session_id,
+        client_name=gone.client_name,
+        address=gone.address,
+        says=True,
+        epoch=position.epoch,
+        revision=position.revision,
+        disconnected=True,
+    )
+
+
+def _covers(target: Target, key: ServiceKey) -> bool:
+    return target == key if isinstance(target, ServiceKey) else target.matches(key)
+
+
+def _nothing() -> None:
+    """The default `wake` callback."""
+
+
+def _ignore(_delay_s: float) -> None:
+    """The default `on_delay` callback."""
+
+
+def position_at(state: ShardState, revision: int) -> LogPosition:
+    """Return the position of a revision, with the epoch in which it was written.
+
+    The shard's current epoch may be newer. Pairing it with an older revision would give a position
+    that never existed in this log.
+    """
+    for start in reversed(state.epoch_starts):
+        if start.revision <= revision:
+            return LogPosition(start.epoch, revision)
+    return LogPosition(state.position.epoch, revision) if not state.epoch_starts else ORIGIN
