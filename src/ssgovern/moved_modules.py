@@ -21,6 +21,7 @@ MOVED = {
     "node": "server.node",
     "api": "server.api",
     "service": "server.service",
+    "health": "server.health",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

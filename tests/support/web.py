@@ -27,14 +27,14 @@ from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.observed import EventPage, SessionPage
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
 from ssgovern.errors import SsGovernError, UnavailableError
-from ssgovern.health.findings import Finding, Health
-from ssgovern.health.placement import health_of
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.services import changes_of, page_of_namespaces
 from ssgovern.server.api.remote_changes import RemoteChanges
+from ssgovern.server.health.findings import Finding, Health
+from ssgovern.server.health.placement import health_of
 from ssgovern.server.service import validation
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.audit import Audit

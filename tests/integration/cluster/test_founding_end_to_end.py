@@ -10,7 +10,7 @@ from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
 
 import ssgovern
-from ssgovern.health.placement import health_of
+from ssgovern.server.health.placement import health_of
 
 
 def test_the_candidates_that_are_missing_are_named(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from support.simulated_nodes import ADDRESSES, run_node
 import ssgovern
 from ssgovern.capabilities.registry import doctor
 from ssgovern.cli.doctor.visit import DoctorVisit
-from ssgovern.health.findings import Finding
+from ssgovern.server.health.findings import Finding
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

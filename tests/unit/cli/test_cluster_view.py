@@ -22,7 +22,7 @@ from ssgovern.cli.cluster.view import (
 from ssgovern.cli.output import Cell
 from ssgovern.client.values import ClusterNode, ClusterStatus, ShardRow
 from ssgovern.errors import NotFoundError
-from ssgovern.health.placement import health_of
+from ssgovern.server.health.placement import health_of
 
 
 def node(node_id: int, **fields: Any) -> ClusterNode:

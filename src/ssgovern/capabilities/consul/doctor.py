@@ -8,8 +8,8 @@ from ssgovern.capabilities.consul.definitions import UNCHECKED
 from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
 from ssgovern.cli.output import counted
 from ssgovern.client.registry import Registry
-from ssgovern.health.findings import Finding
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.server.health.findings import Finding
 
 _NAMED_MAX = 10
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from ssgovern.capabilities.nacos.refusals import REMEDY
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
-from ssgovern.health.findings import Finding
+from ssgovern.server.health.findings import Finding
 
 _NAMED_MAX = 10
 

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary
-from ssgovern.health.findings import Finding
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.server.health.findings import Finding
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 from ssgovern.capabilities.rollouts import machine, wording
 from ssgovern.capabilities.rollouts.bodies import RolloutList
 from ssgovern.cli.doctor.visit import DoctorVisit
-from ssgovern.health.findings import Finding, Level, span
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.server.health.findings import Finding, Level, span
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 

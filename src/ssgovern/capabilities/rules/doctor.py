@@ -12,7 +12,7 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
 from ssgovern.client.registry import Registry
-from ssgovern.health.findings import Finding, found
+from ssgovern.server.health.findings import Finding, found
 
 
 async def documents(registry: Registry) -> AsyncIterator[tuple[str, DocumentName]]:

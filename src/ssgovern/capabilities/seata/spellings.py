@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 
-from ssgovern.health.findings import Finding
+from ssgovern.server.health.findings import Finding
 
 _HOSTS, _NAME = r"(?P<hosts>[\w.:,\[\]\\-]+)", r"(?P<name>[\w$.-]+)"
 _URLS = [

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 from ssgovern.capabilities.sites.status import STALE_MS, linked_sites
 from ssgovern.cli.doctor.visit import DoctorVisit
-from ssgovern.health.findings import Finding, span
+from ssgovern.server.health.findings import Finding, span
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:

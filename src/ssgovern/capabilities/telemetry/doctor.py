@@ -18,10 +18,10 @@ from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.client.connecting.addresses import parse_addresses
 from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.client.registry import Registry
-from ssgovern.health.findings import Finding, Level, by_node, found, named
-from ssgovern.health.nodes import Facts
 from ssgovern.model import NodeId
 from ssgovern.model.hosts import is_loopback
+from ssgovern.server.health.findings import Finding, Level, by_node, found, named
+from ssgovern.server.health.nodes import Facts
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _ASKING_NODES_MAX = 8

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ssgovern.health.findings import Finding
+from ssgovern.server.health.findings import Finding
 
 
 def short_history(collector: str, fitting_hours: float, records_hours: int) -> Finding:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
-from ssgovern.health.findings import Finding
+from ssgovern.server.health.findings import Finding
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:

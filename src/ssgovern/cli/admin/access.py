@@ -18,7 +18,7 @@ from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.client.operating.access import AccessAdministration, TokenUses
-from ssgovern.health.restores import restore_marks
+from ssgovern.server.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
 
 _EXAMPLES = """\b

@@ -46,7 +46,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
-from ssgovern.health.findings import Health
+from ssgovern.server.health.findings import Health
 
 _POLL_S = 0.5
 _REPLAY_S = 10.0

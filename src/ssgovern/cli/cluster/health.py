@@ -16,8 +16,8 @@ from ssgovern.errors import (
     UnavailableError,
     UnsupportedTypeError,
 )
-from ssgovern.health.findings import Finding, Health, found, from_wire, to_wire
-from ssgovern.health.placement import health_of
+from ssgovern.server.health.findings import Finding, Health, found, from_wire, to_wire
+from ssgovern.server.health.placement import health_of
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import health_pb2 as pb
 from ssgovern.wire.pb import native_pb2

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from ssgovern.cli.output import Cell, counted
 from ssgovern.client.values import ClusterNode, ClusterStatus, ShardRow
-from ssgovern.health.findings import Health
-from ssgovern.health.placement import copies_text
+from ssgovern.server.health.findings import Health
+from ssgovern.server.health.placement import copies_text
 
 NODE_COLUMNS = ("ID", "NAME", "ADDRESS", "ZONE", "ROLE", "STATE", "PRIMARIES", "REPLICAS")
 NODE_NUMBERS = ("ID", "PRIMARIES", "REPLICAS")

@@ -19,7 +19,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_UNREACHABLE
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, toned, visible
 from ssgovern.errors import ConfigError
-from ssgovern.health.findings import LEVELS, Finding, by_node
+from ssgovern.server.health.findings import LEVELS, Finding, by_node
 from ssgovern.server.node.health.redaction import without_fingerprint
 from ssgovern.version import __version__
 from ssgovern.wire.pb import health_pb2 as pb

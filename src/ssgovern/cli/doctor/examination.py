@@ -22,14 +22,14 @@ from ssgovern.client.operating.audit import audit_page
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
-from ssgovern.health.backups import backup_age
-from ssgovern.health.causes import with_causes
-from ssgovern.health.checklist import check_access, check_denials, check_list
-from ssgovern.health.findings import LEVELS, Finding, Health, from_wire, span
-from ssgovern.health.nodes import facts_of
-from ssgovern.health.placement import health_of
 from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.health.backups import backup_age
+from ssgovern.server.health.causes import with_causes
+from ssgovern.server.health.checklist import check_access, check_denials, check_list
+from ssgovern.server.health.findings import LEVELS, Finding, Health, from_wire, span
+from ssgovern.server.health.nodes import facts_of
+from ssgovern.server.health.placement import health_of
 from ssgovern.server.service.roles import BUILT_IN
 from ssgovern.wire.pb import health_pb2 as pb
 

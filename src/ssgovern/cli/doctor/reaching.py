@@ -25,13 +25,13 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
-from ssgovern.health.causes import remedy_for
-from ssgovern.health.checklist import host_of
-from ssgovern.health.findings import Finding, by_node, named
-from ssgovern.health.nodes import Facts
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.health.causes import remedy_for
+from ssgovern.server.health.checklist import host_of
+from ssgovern.server.health.findings import Finding, by_node, named
+from ssgovern.server.health.nodes import Facts
 from ssgovern.transport.channel import open_channel
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.frames import MessageType

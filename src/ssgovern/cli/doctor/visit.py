@@ -16,12 +16,12 @@ from ssgovern.client.operating.all_nodes import (
 )
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
-from ssgovern.health.checklist import host_of
-from ssgovern.health.findings import Finding
-from ssgovern.health.nodes import Facts
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
+from ssgovern.server.health.checklist import host_of
+from ssgovern.server.health.findings import Finding
+from ssgovern.server.health.nodes import Facts
 from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType

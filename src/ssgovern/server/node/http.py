@@ -12,7 +12,6 @@ from typing import Any
 
 from ssgovern.capability import with_component
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
-from ssgovern.health.findings import Health
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.hosts import folded
 from ssgovern.runtime import Runtime
@@ -23,6 +22,7 @@ from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.auth import Gate
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
+from ssgovern.server.health.findings import Health
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import is_loopback, parse_address
 from ssgovern.server.node.metrics.cluster import ClusterMetrics

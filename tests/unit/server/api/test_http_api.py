@@ -20,7 +20,6 @@ from ssgovern import limits
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.errors import DeadlineExceededError, ErrorCode
-from ssgovern.health.findings import found as finding_of
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.server.api.http import bodies
 from ssgovern.server.api.http.endpoints.listing import glob_matches
@@ -30,6 +29,7 @@ from ssgovern.server.api.http.operations import DOCUMENT_PATH, OPERATIONS
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import STATUSES
+from ssgovern.server.health.findings import found as finding_of
 from ssgovern.wire.frames import MessageType
 
 SERVICE = "/api/v1/namespaces/prod/services/default/orders"

@@ -23,7 +23,6 @@ from ssgovern import limits
 from ssgovern.client.operating.observed import EventKind, FieldChange
 from ssgovern.client.registry import Registry
 from ssgovern.errors import ShuttingDownError, UnavailableError
-from ssgovern.health.findings import Level, found
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
 from ssgovern.server.api.http.console import live, views
 from ssgovern.server.api.http.console.console import Console
@@ -34,6 +33,7 @@ from ssgovern.server.api.http.console.rendering import View, count, dom_id, rend
 from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
 from ssgovern.server.api.http.port.app import HttpApp
+from ssgovern.server.health.findings import Level, found
 from ssgovern.server.node.config.keys import HttpConfig
 from ssgovern.server.node.http import NodeBackend
 from ssgovern.server.service.access import Access, Principal

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.errors import UnauthenticatedError
-from ssgovern.health.checklist import _refused_clients
+from ssgovern.server.health.checklist import _refused_clients
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.fitness import Dismissals, Fitness
 from ssgovern.wire.pb.health_pb2 import NodeFacts

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 from ssgovern.capabilities.configuration.review.warnings import may_warn
 from ssgovern.capabilities.configuration.sdk.review import reviewed
 from ssgovern.cli.doctor.visit import DoctorVisit
-from ssgovern.health.findings import Finding
 from ssgovern.model import ServiceKey
+from ssgovern.server.health.findings import Finding
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:

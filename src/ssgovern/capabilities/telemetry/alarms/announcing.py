@@ -25,8 +25,8 @@ from ssgovern.capabilities.telemetry.alarms.surveying import ClusterSurvey
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError
-from ssgovern.health.placement import stands_alone
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.health.placement import stands_alone
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.wire.pb.health_pb2 import NoticeFacts
 

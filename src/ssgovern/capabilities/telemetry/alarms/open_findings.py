@@ -15,8 +15,8 @@ from typing import Literal
 from pydantic import Field
 
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmRecord, Bilingual, QueuedNotice
-from ssgovern.health.findings import LEVELS, Finding, Level
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.server.health.findings import LEVELS, Finding, Level
 
 KIND = "cluster"
 """The word by which receivers ask for these notices."""

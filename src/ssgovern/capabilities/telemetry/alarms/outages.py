@@ -13,9 +13,9 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from ssgovern.health.findings import Finding, found, span
-from ssgovern.health.nodes import Facts
 from ssgovern.runtime.file_reader import in_thread
+from ssgovern.server.health.findings import Finding, found, span
+from ssgovern.server.health.nodes import Facts
 
 log = logging.getLogger("ssgovern.alarms")
 

@@ -24,12 +24,12 @@ from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.cli.doctor.visit import namespaces_of
 from ssgovern.core.controller.access_codec import state_to_show
 from ssgovern.errors import SsGovernError, UnavailableError
-from ssgovern.health.causes import with_causes
-from ssgovern.health.checklist import DISK_FREE_BYTES_LOW
-from ssgovern.health.findings import Finding, found, named
-from ssgovern.health.restores import check_restores
-from ssgovern.health.tokens import check_tokens
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.health.causes import with_causes
+from ssgovern.server.health.checklist import DISK_FREE_BYTES_LOW
+from ssgovern.server.health.findings import Finding, found, named
+from ssgovern.server.health.restores import check_restores
+from ssgovern.server.health.tokens import check_tokens
 from ssgovern.server.node.lifecycle import RunContext
 
 log = logging.getLogger("ssgovern.alarms")

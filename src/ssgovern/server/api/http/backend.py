@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from ssgovern.health.findings import Health
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.health.findings import Health
 from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService

@@ -16,12 +16,12 @@ from ssgovern.client.operating.administration import status_from_wire
 from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
-from ssgovern.health.backups import backup_age
-from ssgovern.health.findings import Finding, Health, found, to_wire
-from ssgovern.health.nodes import Facts, check_nodes, check_withdrawn, facts_of, versions_of
-from ssgovern.health.placement import health_of
 from ssgovern.model import NodeId
 from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.health.backups import backup_age
+from ssgovern.server.health.findings import Finding, Health, found, to_wire
+from ssgovern.server.health.nodes import Facts, check_nodes, check_withdrawn, facts_of, versions_of
+from ssgovern.server.health.placement import health_of
 from ssgovern.server.node.health.facts import OwnFacts
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import health_pb2 as pb

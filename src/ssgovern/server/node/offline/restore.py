@@ -35,9 +35,9 @@ from ssgovern.core.storage.format import epoch_promise
 from ssgovern.core.storage.snapshot import write_snapshot
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
-from ssgovern.health.restores import RESTORE_MARK
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.runtime import Disk, Runtime
+from ssgovern.server.health.restores import RESTORE_MARK
 from ssgovern.server.node.access import store as access_store
 from ssgovern.server.node.membership import identity as identities
 from ssgovern.server.node.membership.identity import Identity

@@ -15,8 +15,8 @@ from ssgovern.capabilities.telemetry.alarms.open_findings import FindingWatch, T
 from ssgovern.capabilities.telemetry.alarms.surveying import for_people
 from ssgovern.capabilities.telemetry.doctor import cannot_query, check_notices, check_running
 from ssgovern.cli.doctor.visit import DoctorVisit
-from ssgovern.health.findings import Finding, found
-from ssgovern.health.nodes import facts_of
+from ssgovern.server.health.findings import Finding, found
+from ssgovern.server.health.nodes import facts_of
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
 DISK = found("disk-full.soon", "degraded", [2], "/secret/path", free=400)

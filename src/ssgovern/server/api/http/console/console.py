@@ -27,7 +27,6 @@ from ssgovern.errors import (
     SsGovernError,
     UnsupportedTypeError,
 )
-from ssgovern.health.findings import Health
 from ssgovern.model import SHARDS, Reach, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http import request as reading
@@ -78,6 +77,7 @@ from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.console.texts import LANGUAGES
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import RefusedError, refusal
+from ssgovern.server.health.findings import Health
 from ssgovern.server.service.access import Access, Principal
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.roles import ACTIONS, BUILT_IN

@@ -17,12 +17,12 @@ from ssgovern import limits
 from ssgovern.core.controller.rows import NOBODY
 from ssgovern.core.registry.entries import is_available
 from ssgovern.errors import SsGovernError
-from ssgovern.health.findings import Health
 from ssgovern.model import NodeId, ServiceKey, shard_of, slot_of
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console.query_cache import Instances
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 from ssgovern.server.api.http.console.summary import ClusterSummary, ServiceCounts
+from ssgovern.server.health.findings import Health
 from ssgovern.server.service.search import SearchText
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2

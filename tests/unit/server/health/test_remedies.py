@@ -9,9 +9,9 @@ from support.health_reports import sound
 
 from ssgovern.cli.doctor.reaching import Reached
 from ssgovern.errors import Cause, PeerRefusedError
-from ssgovern.health.causes import with_causes
-from ssgovern.health.findings import found, from_wire, to_wire
-from ssgovern.health.nodes import check_nodes
+from ssgovern.server.health.causes import with_causes
+from ssgovern.server.health.findings import found, from_wire, to_wire
+from ssgovern.server.health.nodes import check_nodes
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.health.machine import describe
 from ssgovern.server.node.health.redaction import settings_of

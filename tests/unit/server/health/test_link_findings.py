@@ -6,9 +6,9 @@ import pytest
 from support.health_reports import sound
 
 from ssgovern.errors import Cause
-from ssgovern.health.causes import with_causes
-from ssgovern.health.findings import Finding, found
-from ssgovern.health.nodes import check_nodes
+from ssgovern.server.health.causes import with_causes
+from ssgovern.server.health.findings import Finding, found
+from ssgovern.server.health.nodes import check_nodes
 
 
 def findings_of(

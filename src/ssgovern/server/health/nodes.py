@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
 from ssgovern import limits
-from ssgovern.health.backups import check_backups
-from ssgovern.health.causes import WITHDRAWALS
-from ssgovern.health.findings import Finding, by_node, found, grouped, span
-from ssgovern.health.links import check_links, check_packet_loss
+from ssgovern.server.health.backups import check_backups
+from ssgovern.server.health.causes import WITHDRAWALS
+from ssgovern.server.health.findings import Finding, by_node, found, grouped, span
+from ssgovern.server.health.links import check_links, check_packet_loss
 from ssgovern.wire.pb.health_pb2 import CertificateFacts, NodeFacts, NodeReport
 
 Facts = Mapping[int, NodeFacts]

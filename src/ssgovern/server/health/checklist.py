@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from ssgovern.client.values import ClusterStatus
-from ssgovern.health.backups import advise_backups
-from ssgovern.health.causes import remedy_for
-from ssgovern.health.findings import Finding, Level, by_node, grouped, named, span
-from ssgovern.health.nodes import Facts
-from ssgovern.health.restores import check_restores
-from ssgovern.health.tokens import check_tokens
 from ssgovern.model.hosts import is_loopback
+from ssgovern.server.health.backups import advise_backups
+from ssgovern.server.health.causes import remedy_for
+from ssgovern.server.health.findings import Finding, Level, by_node, grouped, named, span
+from ssgovern.server.health.nodes import Facts
+from ssgovern.server.health.restores import check_restores
+from ssgovern.server.health.tokens import check_tokens
 from ssgovern.wire.pb.access_pb2 import AccessChanged
 from ssgovern.wire.pb.health_pb2 import NodeFacts
 from ssgovern.wire.pb.native_pb2 import AuditEntry

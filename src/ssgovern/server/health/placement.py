@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from ssgovern.client.values import ClusterNode, ClusterStatus
-from ssgovern.health.findings import Finding, Health, Level, found, rated
+from ssgovern.server.health.findings import Finding, Health, Level, found, rated
 
 
 def health_of(

@@ -8,9 +8,9 @@ from string import Formatter
 import pytest
 from support.health_reports import DAY_MS, NOW_MS, Reports, sound
 
-from ssgovern.health.findings import Health, rated
-from ssgovern.health.nodes import check_nodes
-from ssgovern.health.wording import WORDING
+from ssgovern.server.health.findings import Health, rated
+from ssgovern.server.health.nodes import check_nodes
+from ssgovern.server.health.wording import WORDING
 from ssgovern.wire.pb import health_pb2 as pb
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from ssgovern.health.findings import BackupAge, Finding, found, span
+from ssgovern.server.health.findings import BackupAge, Finding, found, span
 from ssgovern.wire.pb.health_pb2 import NodeFacts
 
 _LATE_SHARE = 1.5

@@ -10,8 +10,8 @@ from support.health_reports import DAY_MS, NOW_MS, sound
 
 from ssgovern.capabilities.backup.schedule import BackupSchedule
 from ssgovern.errors import DiskFullError, StorageFailedError, UnavailableError
-from ssgovern.health.backups import advise_backups, backup_age, check_backups
-from ssgovern.health.nodes import check_nodes, facts_of
+from ssgovern.server.health.backups import advise_backups, backup_age, check_backups
+from ssgovern.server.health.nodes import check_nodes, facts_of
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ssgovern.health.findings import Finding, found
+from ssgovern.server.health.findings import Finding, found
 from ssgovern.wire.pb.access_pb2 import AccessChanged
 
 RESTORE_MARK = "unconfirmed-restore-"

@@ -9,8 +9,8 @@ from collections.abc import Container, Iterator, Sequence
 from dataclasses import replace
 
 from ssgovern.errors import Cause
-from ssgovern.health.findings import Finding
-from ssgovern.health.wording import WORDING
+from ssgovern.server.health.findings import Finding
+from ssgovern.server.health.wording import WORDING
 
 WITHDRAWALS = ("disk-full", "node-slow")
 """The checks of the faults for which a node gives up its roles, and which only it can report."""

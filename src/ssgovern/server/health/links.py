@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from ssgovern.errors import Cause
-from ssgovern.health.causes import cause_among
-from ssgovern.health.findings import Finding, by_node, found, named
+from ssgovern.server.health.causes import cause_among
+from ssgovern.server.health.findings import Finding, by_node, found, named
 from ssgovern.wire.pb.health_pb2 import LinkFacts, NodeFacts, NodeReport
 
 _OF_A_PATH = ("", Cause.SILENT, Cause.INBOUND, Cause.OUTBOUND, Cause.LARGE_PACKETS)

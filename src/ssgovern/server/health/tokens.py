@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from ssgovern.health.findings import Finding, Level, found, span
-from ssgovern.health.nodes import Facts
+from ssgovern.server.health.findings import Finding, Level, found, span
+from ssgovern.server.health.nodes import Facts
 from ssgovern.wire.pb.access_pb2 import AccessToken
 
 _WEEK_MS = 7 * 86_400_000

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from ssgovern.health.wording import WORDING
+from ssgovern.server.health.wording import WORDING
 from ssgovern.wire.pb import health_pb2
 
 Level = Literal["bad", "degraded", "warning", "advice"]
