@@ -17,13 +17,17 @@ from benchmarks import security
 from benchmarks.contender import HOST, Address
 from benchmarks.load import LoadError
 from benchmarks.nodes import GROUP, NAMESPACE
-from ssgovern.client.connecting import addresses
-from ssgovern.client.connecting.heartbeats import QUIET_BEATS_PER_REQUEST, Beat, HeartbeatSchedule
-from ssgovern.client.connecting.shard_map import ClientMap
-from ssgovern.client.connecting.spread import Spread
-from ssgovern.client.registering.holdings import registration
 from ssgovern.model import Instance, NodeId, ServiceKey, instance_id, session_id_of, shard_of
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting import addresses
+from ssgovern.sdk.client.connecting.heartbeats import (
+    QUIET_BEATS_PER_REQUEST,
+    Beat,
+    HeartbeatSchedule,
+)
+from ssgovern.sdk.client.connecting.shard_map import ClientMap
+from ssgovern.sdk.client.connecting.spread import Spread
+from ssgovern.sdk.client.registering.holdings import registration
 from ssgovern.transport.keepalive import start_keepalive
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import (

@@ -18,10 +18,10 @@ from benchmarks import security
 from benchmarks.contender import HOST, Address, Place, StartError, dying_with_us, free_port
 from benchmarks.contender import on_cores as running_on
 from ssgovern import connect
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ShardId, shard_of
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 
 NODES = 3
 FORM_S_MAX = 30.0

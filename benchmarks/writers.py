@@ -15,10 +15,10 @@ from benchmarks import security
 from benchmarks.fsync import percentile
 from benchmarks.nodes import GROUP, NAMESPACE, Names, Nodes
 from ssgovern import connect
-from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ShardId, shard_of
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registry import Registry
 
 CLIENTS = 4
 _IDS = 6

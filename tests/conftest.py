@@ -17,7 +17,7 @@ import argon2
 import pytest
 from hypothesis import HealthCheck, settings
 
-from ssgovern.client.connecting.introduction import PROCESS_SERVICE
+from ssgovern.sdk.client.connecting.introduction import PROCESS_SERVICE
 
 pytest_plugins = ["support.failures", "support.stages"]
 

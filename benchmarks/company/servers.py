@@ -23,7 +23,7 @@ from benchmarks.contender import HOST, Place, StartError, dying_with_us, free_po
 from benchmarks.nacos_cases import port_pair
 from benchmarks.nodes import is_whole
 from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
-from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 PROGRAM_ROLES = ("registrar", "config-reader")

@@ -10,9 +10,9 @@ import ssgovern
 from manual.tables import table
 
 _TOPICS = {
-    "Client": ("ssgovern.client.registry", "ssgovern.client.connecting"),
+    "Client": ("ssgovern.sdk.client.registry", "ssgovern.sdk.client.connecting"),
     "Registering and discovering": (
-        *("ssgovern.client.registering", "ssgovern.client.following", "ssgovern.model"),
+        *("ssgovern.sdk.client.registering", "ssgovern.sdk.client.following", "ssgovern.model"),
     ),
     "Configuration": ("ssgovern.capabilities.configuration",),
     "Calls": ("ssgovern.capabilities.rules", "ssgovern.capabilities.telemetry"),

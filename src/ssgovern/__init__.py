@@ -64,34 +64,6 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.sdk.resources import Resource
     from ssgovern.capabilities.transactions.sdk.step import Step
     from ssgovern.capabilities.transactions.sdk.values import Refused, TransactionOutcome
-    from ssgovern.client.connecting.tls import Tls
-    from ssgovern.client.following.balancer import Strategy
-    from ssgovern.client.following.subscription import PrefixSubscription, Subscription
-    from ssgovern.client.operating.event_feed import EventFeed
-    from ssgovern.client.operating.observed import (
-        Event,
-        EventKind,
-        EventPage,
-        SessionPage,
-        SessionStatus,
-    )
-    from ssgovern.client.operating.subscribers import (
-        Delivery,
-        Release,
-        ServiceSubscribers,
-        Subscriber,
-    )
-    from ssgovern.client.registering.registration import Registration
-    from ssgovern.client.registry import Registry, connect
-    from ssgovern.client.values import (
-        Change,
-        ClusterNode,
-        ClusterStatus,
-        ConnectionState,
-        NodeStatus,
-        ServiceSummary,
-        ShardRow,
-    )
     from ssgovern.errors import (
         BreakerOpenError,
         CallLimitedError,
@@ -115,6 +87,34 @@ if TYPE_CHECKING:
     )
     from ssgovern.model import Instance, ServiceKey, Status
     from ssgovern.model.health import CheckKind, CheckState, HealthCheck
+    from ssgovern.sdk.client.connecting.tls import Tls
+    from ssgovern.sdk.client.following.balancer import Strategy
+    from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+    from ssgovern.sdk.client.operating.event_feed import EventFeed
+    from ssgovern.sdk.client.operating.observed import (
+        Event,
+        EventKind,
+        EventPage,
+        SessionPage,
+        SessionStatus,
+    )
+    from ssgovern.sdk.client.operating.subscribers import (
+        Delivery,
+        Release,
+        ServiceSubscribers,
+        Subscriber,
+    )
+    from ssgovern.sdk.client.registering.registration import Registration
+    from ssgovern.sdk.client.registry import Registry, connect
+    from ssgovern.sdk.client.values import (
+        Change,
+        ClusterNode,
+        ClusterStatus,
+        ConnectionState,
+        NodeStatus,
+        ServiceSummary,
+        ShardRow,
+    )
 
 __all__ = [
     "Api",
@@ -215,12 +215,12 @@ _HOMES = {
     "BreakerOpenError": "ssgovern.errors",
     "CallLimitedError": "ssgovern.errors",
     "CallRefusedError": "ssgovern.errors",
-    "Change": "ssgovern.client.values",
+    "Change": "ssgovern.sdk.client.values",
     "CheckKind": "ssgovern.model.health",
     "CheckState": "ssgovern.model.health",
     "ClosedError": "ssgovern.errors",
-    "ClusterNode": "ssgovern.client.values",
-    "ClusterStatus": "ssgovern.client.values",
+    "ClusterNode": "ssgovern.sdk.client.values",
+    "ClusterStatus": "ssgovern.sdk.client.values",
     "Config": "ssgovern.capabilities.configuration.sdk.config",
     "ConfigChange": "ssgovern.capabilities.configuration.sdk.prefix",
     "ConfigItem": "ssgovern.capabilities.configuration.sdk.values",
@@ -229,14 +229,14 @@ _HOMES = {
     "ConfigRelease": "ssgovern.capabilities.configuration.sdk.values",
     "ConfigVersion": "ssgovern.capabilities.configuration.sdk.values",
     "Configuration": "ssgovern.capabilities.configuration.sdk.configuration",
-    "ConnectionState": "ssgovern.client.values",
+    "ConnectionState": "ssgovern.sdk.client.values",
     "DeadlineExceededError": "ssgovern.errors",
-    "Delivery": "ssgovern.client.operating.subscribers",
+    "Delivery": "ssgovern.sdk.client.operating.subscribers",
     "ErrorCode": "ssgovern.errors",
-    "Event": "ssgovern.client.operating.observed",
-    "EventFeed": "ssgovern.client.operating.event_feed",
-    "EventKind": "ssgovern.client.operating.observed",
-    "EventPage": "ssgovern.client.operating.observed",
+    "Event": "ssgovern.sdk.client.operating.observed",
+    "EventFeed": "ssgovern.sdk.client.operating.event_feed",
+    "EventKind": "ssgovern.sdk.client.operating.observed",
+    "EventPage": "ssgovern.sdk.client.operating.observed",
     "HealthCheck": "ssgovern.model.health",
     "InBody": "ssgovern.capabilities.rules.hooks.declared.operation",
     "InHeader": "ssgovern.capabilities.rules.hooks.declared.operation",
@@ -245,40 +245,40 @@ _HOMES = {
     "InvalidArgumentError": "ssgovern.errors",
     "LimitExceededError": "ssgovern.errors",
     "NoInstanceError": "ssgovern.errors",
-    "NodeStatus": "ssgovern.client.values",
+    "NodeStatus": "ssgovern.sdk.client.values",
     "NotFoundError": "ssgovern.errors",
     "NotOwnerError": "ssgovern.errors",
     "OverloadedError": "ssgovern.errors",
     "PermissionDeniedError": "ssgovern.errors",
-    "PrefixSubscription": "ssgovern.client.following.subscription",
+    "PrefixSubscription": "ssgovern.sdk.client.following.subscription",
     "Refused": "ssgovern.capabilities.transactions.sdk.values",
-    "Registration": "ssgovern.client.registering.registration",
-    "Registry": "ssgovern.client.registry",
-    "Release": "ssgovern.client.operating.subscribers",
+    "Registration": "ssgovern.sdk.client.registering.registration",
+    "Registry": "ssgovern.sdk.client.registry",
+    "Release": "ssgovern.sdk.client.operating.subscribers",
     "Resource": "ssgovern.capabilities.transactions.sdk.resources",
     "Retry": "ssgovern.errors",
     "RevisionConflictError": "ssgovern.errors",
     "ServiceKey": "ssgovern.model",
-    "ServiceSubscribers": "ssgovern.client.operating.subscribers",
-    "ServiceSummary": "ssgovern.client.values",
-    "SessionPage": "ssgovern.client.operating.observed",
-    "SessionStatus": "ssgovern.client.operating.observed",
-    "ShardRow": "ssgovern.client.values",
+    "ServiceSubscribers": "ssgovern.sdk.client.operating.subscribers",
+    "ServiceSummary": "ssgovern.sdk.client.values",
+    "SessionPage": "ssgovern.sdk.client.operating.observed",
+    "SessionStatus": "ssgovern.sdk.client.operating.observed",
+    "ShardRow": "ssgovern.sdk.client.values",
     "SsGovernError": "ssgovern.errors",
     "Status": "ssgovern.model",
     "Step": "ssgovern.capabilities.transactions.sdk.step",
-    "Strategy": "ssgovern.client.following.balancer",
-    "Subscriber": "ssgovern.client.operating.subscribers",
-    "Subscription": "ssgovern.client.following.subscription",
+    "Strategy": "ssgovern.sdk.client.following.balancer",
+    "Subscriber": "ssgovern.sdk.client.operating.subscribers",
+    "Subscription": "ssgovern.sdk.client.following.subscription",
     "SwitchedOffError": "ssgovern.errors",
     "Tagged": "ssgovern.capabilities.configuration.sdk.tree",
-    "Tls": "ssgovern.client.connecting.tls",
+    "Tls": "ssgovern.sdk.client.connecting.tls",
     "TransactionOutcome": "ssgovern.capabilities.transactions.sdk.values",
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
     "carry": "ssgovern.capabilities.rules.sdk.context",
     "configure_reporting": "ssgovern.capabilities.telemetry.sdk.reporter",
-    "connect": "ssgovern.client.registry",
+    "connect": "ssgovern.sdk.client.registry",
     "current_caller": "ssgovern.capabilities.rules.sdk.context",
     "current_lane": "ssgovern.capabilities.rules.sdk.context",
     "current_trace_id": "ssgovern.capabilities.rules.sdk.context",

@@ -22,6 +22,7 @@ MOVED = {
     "api": "server.api",
     "service": "server.service",
     "health": "server.health",
+    "client": "sdk.client",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

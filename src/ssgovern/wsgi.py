@@ -18,10 +18,10 @@ from ssgovern.capabilities.rules.hooks.serving import Options, ServedService
 from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
 from ssgovern.capabilities.rules.hooks.wsgi_presence import WsgiPresence
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
-from ssgovern.client.connecting.introduction import service_of_run
-from ssgovern.client.registering.listening import place_of
-from ssgovern.client.registering.presence import DRAIN_S, GRACE_S
-from ssgovern.client.registry import connect
+from ssgovern.sdk.client.connecting.introduction import service_of_run
+from ssgovern.sdk.client.registering.listening import place_of
+from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S
+from ssgovern.sdk.client.registry import connect
 
 __all__ = ["GovernedWsgi", "govern"]
 

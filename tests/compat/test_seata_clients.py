@@ -23,7 +23,7 @@ from support.waiting import wait_until
 import ssgovern
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.ids import shard_of_domain
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 pytestmark = pytest.mark.skipif(

@@ -14,11 +14,11 @@ from typing import Any, TypeVar
 
 import pytest
 
-from ssgovern.client.connecting.links import NodeLink
-from ssgovern.client.following.subscription import Subscription
-from ssgovern.client.registry import Registry, connect
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.model import NodeId, ServiceKey, SessionId, shard_of
+from ssgovern.sdk.client.connecting.links import NodeLink
+from ssgovern.sdk.client.following.subscription import Subscription
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards

@@ -9,10 +9,10 @@ from functools import partial
 
 import pytest
 
-from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
 from ssgovern.server.api.foreign.topic_cache import (

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from ssgovern.client.registry import Registry, connect
 from ssgovern.model import NodeId, ServiceKey, shard_of
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.cluster.scenario import scripted_cluster

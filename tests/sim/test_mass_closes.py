@@ -15,11 +15,11 @@ import pytest
 from support.builders import session_of
 from support.marks import slow
 
-from ssgovern.client.following.subscription import Subscription
-from ssgovern.client.registry import connect
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, SessionTiming
 from ssgovern.model import SessionId
+from ssgovern.sdk.client.following.subscription import Subscription
+from ssgovern.sdk.client.registry import connect
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.session_driver import SessionDriver

@@ -21,8 +21,8 @@ from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.target import CallTarget
-from ssgovern.client.following import cache
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.client.following import cache
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards

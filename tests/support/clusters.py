@@ -11,7 +11,7 @@ from typing import Any
 
 import ssgovern
 from ssgovern import Registration
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.values import ClusterStatus
 from support.processes import NodeProcess
 
 SERVICES = 12

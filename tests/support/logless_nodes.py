@@ -13,13 +13,13 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from ssgovern.capability import make_part, with_entries
-from ssgovern.client.registry import Registry, connect
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import ClusterCommand, ClusterStatus, NativeServer

@@ -19,16 +19,16 @@ from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
-from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.connecting.retries import RetrySchedule
-from ssgovern.client.following.watch import Reader, Target, Watch
-from ssgovern.client.operating.administration import status_from_wire
-from ssgovern.client.operating.audit import AuditPage
-from ssgovern.client.operating.observed import EventPage, SessionPage
-from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.connecting.retries import RetrySchedule
+from ssgovern.sdk.client.following.watch import Reader, Target, Watch
+from ssgovern.sdk.client.operating.administration import status_from_wire
+from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.operating.observed import EventPage, SessionPage
+from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.services import changes_of, page_of_namespaces

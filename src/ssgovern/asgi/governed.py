@@ -31,17 +31,17 @@ from ssgovern.capabilities.rules.hooks.asgi_middleware import (
 from ssgovern.capabilities.rules.hooks.server_process import ServerProcess
 from ssgovern.capabilities.rules.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
-from ssgovern.client.registering.listening import (
+from ssgovern.errors import SsGovernError
+from ssgovern.model import Status
+from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.registering.listening import (
     ListeningSocket,
     is_reached,
     listening_at,
     place_of,
 )
-from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Presence
-from ssgovern.client.registry import Registry, connect
-from ssgovern.errors import SsGovernError
-from ssgovern.model import Status
-from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Presence
+from ssgovern.sdk.client.registry import Registry, connect
 
 A = TypeVar("A", bound=Callable[..., Awaitable[None]])
 

@@ -7,10 +7,10 @@ from types import TracebackType
 from typing import Literal, Self, overload
 
 from ssgovern.blocking.wrappers import Attribute, Wrapper, reads, waits
-from ssgovern.client.operating.subscribers import Release
-from ssgovern.client.registering.registration import Registration as AsyncRegistration
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.sdk.client.operating.subscribers import Release
+from ssgovern.sdk.client.registering.registration import Registration as AsyncRegistration
 
 
 class Registration(Wrapper[AsyncRegistration]):

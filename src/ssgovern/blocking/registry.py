@@ -19,12 +19,12 @@ from ssgovern.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
 from ssgovern.blocking.wrappers import makes, waits, waits_for
 from ssgovern.capabilities.configuration.sdk.blocking import BlockingConfigCalls
 from ssgovern.capabilities.transactions.sdk.blocking import BlockingTransactionCalls
-from ssgovern.client import registry as client
-from ssgovern.client.connecting.tls import TlsOption
-from ssgovern.client.values import ConnectionState
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.client import registry as client
+from ssgovern.sdk.client.connecting.tls import TlsOption
+from ssgovern.sdk.client.values import ConnectionState
 
 
 class Registry(BlockingConfigCalls, BlockingTransactionCalls):

@@ -10,12 +10,12 @@ from datetime import datetime
 from typing import TypeVar
 
 from ssgovern.blocking.wrappers import Attribute, StreamWrapper, closes, reads, runs, waits
-from ssgovern.client.following.subscription import PrefixSubscription as AsyncPrefixSubscription
-from ssgovern.client.following.subscription import Subscription as AsyncSubscription
-from ssgovern.client.operating.event_feed import EventFeed as AsyncEventFeed
-from ssgovern.client.operating.observed import Event
-from ssgovern.client.values import Change
 from ssgovern.model import Instance
+from ssgovern.sdk.client.following.subscription import PrefixSubscription as AsyncPrefixSubscription
+from ssgovern.sdk.client.following.subscription import Subscription as AsyncSubscription
+from ssgovern.sdk.client.operating.event_feed import EventFeed as AsyncEventFeed
+from ssgovern.sdk.client.operating.observed import Event
+from ssgovern.sdk.client.values import Change
 
 S = TypeVar("S", AsyncSubscription, AsyncPrefixSubscription)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.registry import Registry
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.authors import token_id_of, with_note
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.registry import Registry
 
 
 async def shown_authors(registry: Registry, authors: Iterable[str]) -> dict[str, str]:

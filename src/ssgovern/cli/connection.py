@@ -12,9 +12,9 @@ import click
 
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import visible
-from ssgovern.client.connecting.introduction import name_for
-from ssgovern.client.registry import OnConnection, Registry, connect
-from ssgovern.client.values import ConnectionState
+from ssgovern.sdk.client.connecting.introduction import name_for
+from ssgovern.sdk.client.registry import OnConnection, Registry, connect
+from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.version import __version__
 
 

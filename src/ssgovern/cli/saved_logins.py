@@ -12,8 +12,8 @@ from pathlib import Path
 
 import click
 
-from ssgovern.client.connecting.credentials import FILE_VARIABLE, VARIABLE
 from ssgovern.errors import ConfigError
+from ssgovern.sdk.client.connecting.credentials import FILE_VARIABLE, VARIABLE
 
 
 def path() -> Path:

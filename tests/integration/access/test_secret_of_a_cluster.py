@@ -15,8 +15,8 @@ from support.forked import run_forked
 from support.ports import free_port
 
 import ssgovern
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.service.access import new_token
 
 OLD, NEW = "what-all-nodes-share-at-first", "what-all-nodes-share-later-on"

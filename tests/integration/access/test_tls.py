@@ -17,8 +17,8 @@ from support.ports import free_port
 from support.processes import NodeProcess
 
 import ssgovern
-from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.errors import PeerRefusedError
+from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.server.node.tls.certificates import issue
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.tls_context import dialling_context

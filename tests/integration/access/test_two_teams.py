@@ -29,9 +29,9 @@ from support.roles import documented_grants, token_with
 from support.waiting import wait_until
 
 import ssgovern.blocking
-from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb import model_pb2
 

@@ -29,8 +29,8 @@ from support.waiting import now
 
 import ssgovern
 from ssgovern.capabilities.sites.status import linked_sites
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 pytestmark = pytest.mark.slow
 

@@ -22,7 +22,7 @@ from support.waiting import wait_until
 import ssgovern
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.sdk.governor import governor_of
-from ssgovern.client.registering.listening import listening_sockets
+from ssgovern.sdk.client.registering.listening import listening_sockets
 
 GRAY = {"baggage": "ssg.lane=gray"}
 

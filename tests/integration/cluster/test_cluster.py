@@ -12,7 +12,7 @@ import pytest
 from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 
 import ssgovern
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.values import ClusterStatus
 
 ROUNDS = int(os.environ.get("CLUSTER_KILL_ROUNDS", "2"))
 

@@ -20,9 +20,9 @@ from support.disks import LoopDisk, SmallDisk
 from support.processes import NodeProcess
 
 import ssgovern
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.model import Instance
+from ssgovern.sdk.client.values import ClusterStatus
 
 ALL = os.environ.get("CLUSTER_FAULTS", "") == "all"
 PAUSE_S = float(os.environ.get("PAUSE_S", "6"))

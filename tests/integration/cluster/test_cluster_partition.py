@@ -22,8 +22,8 @@ from support.hosts import Hosts
 from support.processes import NodeProcess
 
 import ssgovern
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError
+from ssgovern.sdk.client.values import ClusterStatus
 
 ALL = os.environ.get("CLUSTER_FAULTS", "") == "all"
 PARTITION_S = float(os.environ.get("PARTITION_S", "0"))

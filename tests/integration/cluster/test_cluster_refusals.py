@@ -19,9 +19,9 @@ from support.peers import identity_of
 from support.processes import NodeProcess
 
 import ssgovern
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError, UnsupportedVersionError
 from ssgovern.model import session_id_of
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.transport import handshake
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.wire.codec import decode, encode

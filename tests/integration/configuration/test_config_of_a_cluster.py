@@ -11,7 +11,7 @@ import pytest
 from support.clusters import is_whole, until_status
 from support.guarded_clusters import Guarded, init, play
 
-from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 HUSH = "the-password-of-the-database"
 GROUP = "/api/v1/namespaces/prod/config/default"

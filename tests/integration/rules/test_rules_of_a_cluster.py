@@ -16,9 +16,9 @@ from support.waiting import until
 
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.governor import Governor
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 ROUTE = "@orders/ssg-rules.route.yaml"
 RULES = """\

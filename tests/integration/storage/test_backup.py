@@ -16,7 +16,7 @@ from support.processes import NodeProcess
 from support.waiting import until
 
 import ssgovern
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.values import ClusterStatus
 
 PATIENCE = ("--session-ttl-ms", "3600000", "--session-close-grace-ms", "3600000")
 

@@ -19,8 +19,8 @@ from support.waiting import wait_until
 from test_telemetry_collector import run
 
 import ssgovern
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 pytestmark = pytest.mark.slow

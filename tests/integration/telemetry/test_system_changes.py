@@ -18,8 +18,8 @@ from support.processes import NodeProcess, free_port
 import ssgovern
 import ssgovern.blocking
 from ssgovern import Instance
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.limits import EVENTS_PAGE_MAX
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 pytestmark = pytest.mark.slow
 

@@ -52,7 +52,7 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
-from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 pytestmark = pytest.mark.slow
 

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from ssgovern.client.following.subscription import PrefixSubscription
-from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import UnavailableError
+from ssgovern.sdk.client.following.subscription import PrefixSubscription
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern.sim.world.runtime import SimRuntime

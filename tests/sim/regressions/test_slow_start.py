@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.client.registry import Registry, connect
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig, SessionConfig
 from ssgovern.server.node.node import Node
 from ssgovern.sim.world.runtime import SimRuntime

@@ -12,7 +12,7 @@ from support.clusters import is_whole
 from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

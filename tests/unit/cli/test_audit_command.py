@@ -17,9 +17,9 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.cli.admin.audit import line_of
 from ssgovern.cli.app import app
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.operating.audit import AuditTail
 from ssgovern.errors import PermissionDeniedError
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.audit import AuditTail
 from ssgovern.server.node.config.keys import AccessConfig, HttpConfig, config_keys
 from ssgovern.server.service.access import Principal, new_token
 from ssgovern.wire.pb import native_pb2

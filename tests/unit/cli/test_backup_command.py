@@ -13,7 +13,6 @@ from click.testing import CliRunner
 
 from ssgovern.cli.files.backup import access_text, back_up, backup, read_shard
 from ssgovern.cli.files.stopped import Stopped
-from ssgovern.client.values import ShardPiece
 from ssgovern.core.storage.backup import BackupWriter, Manifest
 from ssgovern.errors import (
     ConfigError,
@@ -25,11 +24,12 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import LogPosition
+from ssgovern.sdk.client.values import ShardPiece
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 if TYPE_CHECKING:
-    from ssgovern.client.registry import Registry
+    from ssgovern.sdk.client.registry import Registry
 
 
 class FakeRegistry:

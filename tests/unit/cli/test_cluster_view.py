@@ -20,8 +20,8 @@ from ssgovern.cli.cluster.view import (
     status_document,
 )
 from ssgovern.cli.output import Cell
-from ssgovern.client.values import ClusterNode, ClusterStatus, ShardRow
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.client.values import ClusterNode, ClusterStatus, ShardRow
 from ssgovern.server.health.placement import health_of
 
 

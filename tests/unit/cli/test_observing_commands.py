@@ -15,8 +15,8 @@ import ssgovern.blocking
 from ssgovern import EventKind
 from ssgovern.cli.admin.activity import _line
 from ssgovern.cli.app import app
-from ssgovern.client.operating.observed import Event, FieldChange
 from ssgovern.model import LogPosition, ServiceKey
+from ssgovern.sdk.client.operating.observed import Event, FieldChange
 from ssgovern.server.node.config.keys import config_keys
 
 

@@ -19,8 +19,6 @@ from typing import Any
 
 from ssgovern.capabilities.backup.settings import BackupSettings
 from ssgovern.cli.files.backup import back_up, report_taken
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
-from ssgovern.client.registry import Registry
 from ssgovern.core.storage.backup import BackupWriter, remove_leftovers
 from ssgovern.errors import (
     ConfigError,
@@ -33,6 +31,8 @@ from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.runtime.container import check_writable
 from ssgovern.runtime.file_reader import in_thread
 from ssgovern.runtime.real import RealDisk
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.wire.pb.health_pb2 import BackupFacts
 

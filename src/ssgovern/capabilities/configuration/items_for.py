@@ -31,12 +31,12 @@ from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, Config
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
-from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.operating.subscribers import ServiceSubscribers
-from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import SCHEMA, topic_of
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.endpoints.listing import Primaries

@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 from ssgovern.capabilities.consul.definitions import UNCHECKED
 from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
 from ssgovern.cli.output import counted
-from ssgovern.client.registry import Registry
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding
 
 _NAMED_MAX = 10

@@ -29,9 +29,9 @@ from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.ours import OurSide
 from ssgovern.capabilities.migrate.sides.side import FAILURES, NameFilter, for_each
 from ssgovern.cli.options import Target
-from ssgovern.client.registering.registrar import InstanceRef, Registrar
-from ssgovern.client.registering.registration import checked
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar
+from ssgovern.sdk.client.registering.registration import checked
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 

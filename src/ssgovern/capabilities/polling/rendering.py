@@ -15,8 +15,8 @@ from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import labels_of
 from ssgovern.capabilities.rules.sdk.plans import labels_read_by_callee
-from ssgovern.client.following.balancer import lacks_only_health
 from ssgovern.model import Instance
+from ssgovern.sdk.client.following.balancer import lacks_only_health
 
 
 def service_body(

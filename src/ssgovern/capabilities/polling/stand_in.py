@@ -23,10 +23,10 @@ from ssgovern.capabilities.proxy.agent.source import (
     SourceForm,
 )
 from ssgovern.capabilities.rules.enforcers.reports import reported_by_poller
-from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.polling")
 

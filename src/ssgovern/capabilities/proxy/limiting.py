@@ -19,8 +19,8 @@ from ssgovern.capabilities.proxy.xds.encoding import message_class
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.plans import counter_of
 from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimiter, SharedLimits
-from ssgovern.client.base import RegistryBase
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.base import RegistryBase
 
 _PACKAGE = "envoy.service.ratelimit.v3"
 

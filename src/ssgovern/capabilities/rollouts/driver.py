@@ -34,14 +34,14 @@ from ssgovern.capabilities.rules.store import (
     RuleStore,
     StoredDocument,
 )
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
 )
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType

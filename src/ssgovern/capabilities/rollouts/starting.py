@@ -30,8 +30,6 @@ from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RouteRule, Rule, RuleDocument
 from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -42,6 +40,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.instance import is_of_dubbo, version_of
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.registry import Registry
 
 _NAMED_MAX = 10
 _RECENT_MS = 120_000

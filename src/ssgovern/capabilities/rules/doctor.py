@@ -11,7 +11,7 @@ from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
-from ssgovern.client.registry import Registry
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding, found
 
 

@@ -9,8 +9,8 @@ from math import inf
 from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, LaneRule
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
-from ssgovern.client.registry import Registry
 from ssgovern.model import DEFAULT_GROUP, Instance
+from ssgovern.sdk.client.registry import Registry
 
 _FRESH_S = 5.0
 

@@ -40,8 +40,6 @@ from ssgovern.capabilities.rules.language.model import (
 from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.language.values import suggestion
-from ssgovern.client.operating.subscribers import Delivery, Subscriber
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -49,6 +47,8 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.model import DEFAULT_GROUP, check_name
+from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -11,10 +11,10 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 
 from ssgovern.capabilities.seata.settings import SeataSettings
-from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.hosts import Address, is_any, is_loopback, parse_address
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.derived import DerivedContent, DerivedItem
 from ssgovern.server.service.registry import RegistryService

@@ -24,13 +24,13 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command, pairs, print_done
 from ssgovern.cli.output import counted, duration_text, print_json, print_table, visible
-from ssgovern.client.connecting.credentials import read_token
-from ssgovern.client.connecting.tls import Tls
 from ssgovern.errors import NotFoundError
 from ssgovern.model import check_instance_id
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.credentials import read_token
+from ssgovern.sdk.client.connecting.tls import Tls
 from ssgovern.server.api.cluster_client import ClusterClient
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -24,13 +24,13 @@ from ssgovern.capabilities.sites.items import SiteItems
 from ssgovern.capabilities.sites.sides import OtherSite, SiteReader, ThisSite, selects
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted
-from ssgovern.client.registering.registrar import Registrar
-from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 

@@ -11,13 +11,13 @@ from ssgovern.capabilities.migrate.sides.ours import OurSide
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.sites import copies, status
 from ssgovern.cli.options import Target
-from ssgovern.client.registering.registrar import InstanceRef
-from ssgovern.client.registering.registration import checked
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import ServiceKey, Status, valid_key
 from ssgovern.model.health import HealthCheck
+from ssgovern.sdk.client.registering.registrar import InstanceRef
+from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType

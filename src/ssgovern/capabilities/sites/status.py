@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass, fields
 from typing import Any, NamedTuple
 
-from ssgovern.client.registry import Registry
 from ssgovern.model import Instance
 from ssgovern.model.names import LINK_REPORTS_GROUP
+from ssgovern.sdk.client.registry import Registry
 
 GROUP = LINK_REPORTS_GROUP
 STALE_MS = 60_000

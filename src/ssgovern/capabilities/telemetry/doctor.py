@@ -15,11 +15,11 @@ from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.cli.doctor.reaching import why_closed
 from ssgovern.cli.doctor.visit import DoctorVisit
-from ssgovern.client.connecting.addresses import parse_addresses
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.client.registry import Registry
 from ssgovern.model import NodeId
 from ssgovern.model.hosts import is_loopback
+from ssgovern.sdk.client.connecting.addresses import parse_addresses
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding, Level, by_node, found, named
 from ssgovern.server.health.nodes import Facts
 from ssgovern.wire.pb import telemetry_pb2 as pb

@@ -21,9 +21,9 @@ from ssgovern.capabilities.transactions.ids import (
     shard_of_domain,
     shard_of_id,
 )
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import Retry, SsGovernError, in_doubt
 from ssgovern.model import ShardId
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 M = TypeVar("M", bound=Message)

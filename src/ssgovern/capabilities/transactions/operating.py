@@ -15,7 +15,7 @@ from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 if TYPE_CHECKING:
-    from ssgovern.client.registry import Registry
+    from ssgovern.sdk.client.registry import Registry
     from ssgovern.server.api.cluster_client import ClusterClient
     from ssgovern.server.service.access import Access, Principal
 

@@ -17,7 +17,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.cli.saved_logins import token_variable
-from ssgovern.client.operating.access import AccessAdministration, TokenUses
+from ssgovern.sdk.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.server.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
 

@@ -19,11 +19,11 @@ from ssgovern.cli.output import (
     toned,
     visible,
 )
-from ssgovern.client.operating.event_feed import EventFeed
-from ssgovern.client.operating.observed import Event, EventKind, SessionPage, SessionStatus
-from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.client.operating.event_feed import EventFeed
+from ssgovern.sdk.client.operating.observed import Event, EventKind, SessionPage, SessionStatus
+from ssgovern.sdk.client.registry import Registry
 
 _SESSIONS_HELP = """\b
 Examples:

@@ -15,8 +15,8 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
-from ssgovern.client.operating.audit import AuditTail, audit_page
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
+from ssgovern.sdk.client.operating.audit import AuditTail, audit_page
 from ssgovern.wire.pb import native_pb2
 
 _POLL_S = 0.5

@@ -10,7 +10,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, bytes_text, counted, duration_text, print_facts, print_json
-from ssgovern.client.values import NodeStatus
+from ssgovern.sdk.client.values import NodeStatus
 
 _STATUS_HELP = """\b
 Examples:

@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from ssgovern.cli.bench.routes import PrimaryRoutes
 from ssgovern.cli.bench.routes import hello as hello
-from ssgovern.client.connecting.addresses import Address
 from ssgovern.errors import Retry, SsGovernError, UnavailableError
 from ssgovern.model import ShardId, shard_of
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.addresses import Address
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.codec import decode, error_from_message

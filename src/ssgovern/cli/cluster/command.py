@@ -36,8 +36,6 @@ from ssgovern.cli.doctor import reaching
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, print_facts, print_json, print_table, visible
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
 from ssgovern.core.controller.settings import COPIES_MAX, FENCE_AFTER_MS_MIN
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -46,6 +44,8 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.findings import Health
 
 _POLL_S = 0.5

@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.operating.administration import status_from_wire
-from ssgovern.client.operating.all_nodes import ask_all, ask_node, known_live_nodes
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
     UnavailableError,
     UnsupportedTypeError,
 )
+from ssgovern.sdk.client.connecting.session import ClientSession
+from ssgovern.sdk.client.operating.administration import status_from_wire
+from ssgovern.sdk.client.operating.all_nodes import ask_all, ask_node, known_live_nodes
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.findings import Finding, Health, found, from_wire, to_wire
 from ssgovern.server.health.placement import health_of
 from ssgovern.wire.frames import MessageType

@@ -17,11 +17,11 @@ import click
 from ssgovern.cli.cluster.stored_id import id_in
 from ssgovern.cli.connection import log_for
 from ssgovern.cli.exits import EXIT_OK
-from ssgovern.client.connecting.addresses import parse_addresses
-from ssgovern.client.connecting.tls import Tls, TlsOption
-from ssgovern.client.registry import connect
 from ssgovern.errors import ConfigError
 from ssgovern.limits import PROCESS_ID_STEP
+from ssgovern.sdk.client.connecting.addresses import parse_addresses
+from ssgovern.sdk.client.connecting.tls import Tls, TlsOption
+from ssgovern.sdk.client.registry import connect
 from ssgovern.version import __version__
 
 _JOIN_HELP = """\b

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ssgovern.cli.output import Cell, counted
-from ssgovern.client.values import ClusterNode, ClusterStatus, ShardRow
+from ssgovern.sdk.client.values import ClusterNode, ClusterStatus, ShardRow
 from ssgovern.server.health.findings import Health
 from ssgovern.server.health.placement import copies_text
 

@@ -30,10 +30,10 @@ from ssgovern.cli.demo.steps import (
 )
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import toned
-from ssgovern.client.following.subscription import PrefixSubscription
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import Change
 from ssgovern.errors import ConfigError
+from ssgovern.sdk.client.following.subscription import PrefixSubscription
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import Change
 
 _HELP = """\b
 Examples:

@@ -36,8 +36,8 @@ from ssgovern.cli.demo.steps import (
 from ssgovern.cli.demo.traffic_rules import SWITCH, outage_url, traffic_rules
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import print_table
-from ssgovern.client.registry import Registry
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.registry import Registry
 
 _SOURCE = Path(str(files("ssgovern") / "shop"))
 _ROLES = {

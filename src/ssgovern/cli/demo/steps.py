@@ -25,9 +25,9 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import stop_requested
 from ssgovern.cli.output import Cell, print_table, toned
 from ssgovern.cli.services.formatting import print_instances
-from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ConfigError
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registry import Registry, connect
 
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 60.0

@@ -17,13 +17,13 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.doctor import reaching
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit, namespaces_of
 from ssgovern.cli.options import Target
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.operating.audit import audit_page
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.audit import audit_page
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.backups import backup_age
 from ssgovern.server.health.causes import with_causes
 from ssgovern.server.health.checklist import check_access, check_denials, check_list

@@ -14,10 +14,6 @@ from typing import Literal, NamedTuple
 
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
-from ssgovern.client.connecting.addresses import parse_addresses
-from ssgovern.client.connecting.tls import dialler_of
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import (
     Cause,
     InvalidArgumentError,
@@ -28,6 +24,10 @@ from ssgovern.errors import (
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.addresses import parse_addresses
+from ssgovern.sdk.client.connecting.tls import dialler_of
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.causes import remedy_for
 from ssgovern.server.health.checklist import host_of
 from ssgovern.server.health.findings import Finding, by_node, named

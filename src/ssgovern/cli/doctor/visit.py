@@ -7,18 +7,18 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.client.operating.all_nodes import (
+from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
+from ssgovern.model.hosts import is_loopback
+from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
+from ssgovern.sdk.client.operating.all_nodes import (
     ask_all,
     ask_node,
     ask_nodes,
     primaries_of,
     split_errors,
 )
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
-from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId
-from ssgovern.model.hosts import is_loopback
-from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.checklist import host_of
 from ssgovern.server.health.findings import Finding
 from ssgovern.server.health.nodes import Facts

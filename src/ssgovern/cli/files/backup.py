@@ -16,10 +16,6 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.files.stopped import ProgressLine, Stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, bytes_text, counted, print_facts, print_json
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import ClusterStatus
 from ssgovern.core.controller.access import EMPTY_ACCESS
 from ssgovern.core.controller.access_codec import change_from_wire
 from ssgovern.core.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers
@@ -35,6 +31,10 @@ from ssgovern.errors import (
 )
 from ssgovern.model import SHARDS, NodeId
 from ssgovern.runtime.container import check_writable
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.node.config.processes import directory_of, find_directories
 from ssgovern.server.node.offline.backup import finish, longest_of, read_directory, write_states
 from ssgovern.server.node.offline.backup_access import (

@@ -21,9 +21,9 @@ from ssgovern.cli.run.program import Program
 from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.cli.services.instances import instance_options
-from ssgovern.client.connecting.credentials import token_of
-from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client.connecting.credentials import token_of
+from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
 
 _EXIT_NOT_EXECUTABLE = 126
 _EXIT_NOT_FOUND = 127

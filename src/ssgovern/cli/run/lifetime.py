@@ -14,8 +14,8 @@ import click
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, follow
-from ssgovern.client.registering.presence import Presence
 from ssgovern.model import Status
+from ssgovern.sdk.client.registering.presence import Presence
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 

@@ -12,9 +12,14 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_table, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
-from ssgovern.client.operating.subscribers import Delivery, Release, ServiceSubscribers, Subscriber
-from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
+from ssgovern.sdk.client.operating.subscribers import (
+    Delivery,
+    Release,
+    ServiceSubscribers,
+    Subscriber,
+)
+from ssgovern.sdk.client.registry import Registry
 
 WAIT_S = 30.0
 """How long commands wait for subscribers by default."""

@@ -13,9 +13,9 @@ import click
 
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import visible
-from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.model import check_name
+from ssgovern.sdk.client.registry import Registry
 
 
 async def other_groups(target: Target, registry: Registry, service: str) -> list[str]:

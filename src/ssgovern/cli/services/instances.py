@@ -18,10 +18,10 @@ from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.cli.services.drain import WAIT_S, id_of, release_instance
 from ssgovern.cli.services.formatting import instance_document, print_instances
 from ssgovern.cli.services.groups import naming_group, print_group_advice
-from ssgovern.client.registering.presence import Place
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.model.health import HealthCheck
+from ssgovern.sdk.client.registering.presence import Place
 
 T = TypeVar("T")
 

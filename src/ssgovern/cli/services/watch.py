@@ -14,10 +14,10 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.cli.services.formatting import difference, instance_document, metadata_text, state
 from ssgovern.cli.services.groups import for_reading
-from ssgovern.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.client.values import Change
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance
+from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.values import Change
 
 _WATCH_HELP = """\b
 Examples:

@@ -16,17 +16,17 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.following.view import DocumentView, PositionView
-from ssgovern.client.following.watch import Target
-from ssgovern.client.following.watches import Watches
-from ssgovern.client.operating import all_nodes
-from ssgovern.client.operating.audit import AuditPage, audit_page
-from ssgovern.client.operating.observed import EventFilter, EventPage
-from ssgovern.client.registry import Registry
 from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.session import ClientSession
+from ssgovern.sdk.client.following.view import DocumentView, PositionView
+from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.operating import all_nodes
+from ssgovern.sdk.client.operating.audit import AuditPage, audit_page
+from ssgovern.sdk.client.operating.observed import EventFilter, EventPage
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.transport.shares import Shares
 

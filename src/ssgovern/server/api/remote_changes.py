@@ -11,11 +11,11 @@ import asyncio
 from contextlib import suppress
 from typing import Protocol
 
-from ssgovern.client.following.documents import ReceivedDocument
-from ssgovern.client.following.watch import Reader, Target, Watch
-from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError, ShuttingDownError
 from ssgovern.model import Reach, ShardId, shard_of
+from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.client.following.watch import Reader, Target, Watch
+from ssgovern.sdk.client.values import Change
 
 
 class WatchSource(Protocol):

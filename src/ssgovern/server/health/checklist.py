@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from ssgovern.client.values import ClusterStatus
 from ssgovern.model.hosts import is_loopback
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.backups import advise_backups
 from ssgovern.server.health.causes import remedy_for
 from ssgovern.server.health.findings import Finding, Level, by_node, grouped, named, span

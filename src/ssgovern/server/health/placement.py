@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from ssgovern.client.values import ClusterNode, ClusterStatus
+from ssgovern.sdk.client.values import ClusterNode, ClusterStatus
 from ssgovern.server.health.findings import Finding, Health, Level, found, rated
 
 

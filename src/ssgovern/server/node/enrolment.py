@@ -16,15 +16,15 @@ import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
-from ssgovern.client.connecting.credentials import ChallengeResponder
-from ssgovern.client.connecting.tls import Tls
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
-from ssgovern.client.registry import connect
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
+from ssgovern.sdk.client.connecting.tls import Tls
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.registry import connect
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.node.access.setup import open_access
 from ssgovern.server.node.candidate.candidate import RAFT_FOLDERS
 from ssgovern.server.node.config.keys import ServerConfig

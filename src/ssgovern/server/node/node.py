@@ -17,9 +17,6 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from ssgovern.capability import capabilities
-from ssgovern.client.connecting.credentials import ChallengeResponder
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
-from ssgovern.client.registry import Registry, connect
 from ssgovern.compiled import HOT_PATH
 from ssgovern.core.controller.access import AccessState
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
@@ -39,6 +36,9 @@ from ssgovern.model import (
 from ssgovern.model.hosts import parse_address
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.port_loads import PortLoads
 from ssgovern.server.api.native import audit as auditing

@@ -13,13 +13,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.client.operating.listing import list_services
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.listing import list_services
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter

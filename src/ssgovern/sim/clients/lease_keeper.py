@@ -13,11 +13,11 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 from ssgovern import limits
-from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
-from ssgovern.client.registry import connect
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registry import connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import EXCUSES, Stage, key_of

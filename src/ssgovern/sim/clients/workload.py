@@ -14,12 +14,12 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from dataclasses import dataclass
 from typing import TypeVar
 
-from ssgovern.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.client.registering.registration import Registration
-from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.registering.registration import Registration
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.node import Node
 from ssgovern.sim.judges.claims import Claims
 from ssgovern.sim.judges.delivery import check_delivered

@@ -11,9 +11,9 @@ import random
 from collections import Counter, deque
 from collections.abc import Awaitable
 
-from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import shard_of
+from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.sim.clients.recorder import RECORDED
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.cluster.replacement import Replacement, Step

@@ -18,7 +18,7 @@ These bugs are left out, because another mechanism masks them in a full cluster:
   rejected. The walks, whose disks can lose data, find it
   (`test_planted_bugs_are_found[rejoin-without-node-epoch]`).
 - A client accepts old maps. It sends its map version, and no node responds with an older map
-  (`tests/unit/client/test_shard_map.py` tests the map in isolation).
+  (`tests/unit/sdk/client/test_shard_map.py` tests the map in isolation).
 """
 
 from __future__ import annotations
@@ -28,11 +28,6 @@ from dataclasses import replace
 from typing import NamedTuple, cast
 
 from ssgovern import limits
-from ssgovern.client.connecting.heartbeats import Beat, HeartbeatSchedule
-from ssgovern.client.connecting.nodes import Nodes
-from ssgovern.client.connecting.shard_map import NOTHING, ClientMap, MapChange
-from ssgovern.client.following.acknowledged import Acknowledged
-from ssgovern.client.registering.claims import ShardClaims
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.core.controller.safety import SafetyRules
 from ssgovern.core.controller.state import ClusterState
@@ -43,6 +38,11 @@ from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, ShardId
+from ssgovern.sdk.client.connecting.heartbeats import Beat, HeartbeatSchedule
+from ssgovern.sdk.client.connecting.nodes import Nodes
+from ssgovern.sdk.client.connecting.shard_map import NOTHING, ClientMap, MapChange
+from ssgovern.sdk.client.following.acknowledged import Acknowledged
+from ssgovern.sdk.client.registering.claims import ShardClaims
 from ssgovern.server.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.server.node.shards.host import ShardHost
 from ssgovern.server.node.shards.hosted import HostedShard

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from ssgovern.client.registering.holdings import Holdings
 from ssgovern.core.registry.protection import Protection
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionCounts, SessionTable
 from ssgovern.core.registry.snapshot import Captured, capture
@@ -18,6 +17,7 @@ from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
+from ssgovern.sdk.client.registering.holdings import Holdings
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.shards import snapshot_driver
 from ssgovern.server.service import validation

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.core.raft.core import Raft, Ready
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import SessionId
+from ssgovern.sdk.client.connecting.shard_map import ClientMap
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch

@@ -18,12 +18,12 @@ from dataclasses import dataclass, field
 from itertools import accumulate, islice
 from typing import NamedTuple
 
-from ssgovern.client.connecting.addresses import Address
-from ssgovern.client.connecting.shard_map import ClientMap
-from ssgovern.client.connecting.spread import Spread
 from ssgovern.core.controller.codec import encode_snapshot
 from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.model import NodeId, ShardId, shard_of
+from ssgovern.sdk.client.connecting.addresses import Address
+from ssgovern.sdk.client.connecting.shard_map import ClientMap
+from ssgovern.sdk.client.connecting.spread import Spread
 from ssgovern.server.node.config.keys import SessionConfig
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.sim.cores.controller_scale import TameCluster

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from ssgovern.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.client.operating.delivery import queried_nodes
-from ssgovern.client.operating.subscribers import Delivery
-from ssgovern.client.registry import Registry
+from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.operating.delivery import queried_nodes
+from ssgovern.sdk.client.operating.subscribers import Delivery
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.node.node import Node
 from ssgovern.sim.judges.claims import Claims
 from ssgovern.sim.judges.followers import SubscriptionJudge

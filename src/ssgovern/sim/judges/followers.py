@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from ssgovern.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.client.values import Change
 from ssgovern.model import Instance, LogPosition, ServiceKey
+from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.sdk.client.values import Change
 from ssgovern.sim.judges.claims import Claims
 
 

@@ -13,11 +13,11 @@ from support.nodes import RefusedError, Stage, config_of, for_real, run_world, s
 from ssgovern import HealthCheck, connect, limits
 from ssgovern.capabilities.checks import limits as check_limits
 from ssgovern.capabilities.checks.scheduler import CheckChange, CheckResult
-from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.core.registry.health import full_checks
 from ssgovern.core.replication.primary import NO_WAITER
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
+from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.server.node.config.load import load_config
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 
-from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 
 def op(verb: str, key: str, value: bytes = b"", **fields: object) -> dict[str, object]:

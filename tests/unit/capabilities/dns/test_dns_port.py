@@ -20,7 +20,7 @@ from ssgovern import Instance, Status
 from ssgovern.capabilities.dns import messages
 from ssgovern.capabilities.dns.names import meaning_of
 from ssgovern.capabilities.dns.records import records_of
-from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import model_pb2
 
 

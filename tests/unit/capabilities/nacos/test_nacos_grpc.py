@@ -29,10 +29,10 @@ from ssgovern.capabilities.configuration.commands.waiting import wait_for_progra
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.grpc import holdings, server
 from ssgovern.capabilities.nacos.grpc.session import NacosSession
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
 from ssgovern.server.api.foreign.port_loads import PortLoads
 from ssgovern.server.api.read_queue import ReadQueue

@@ -15,8 +15,8 @@ from support.foreign import ADMIN, GUARDED, Served
 from support.nacos_clients import connected, hosts, with_nacos
 
 from ssgovern.capabilities.nacos.http.multipart import read_multipart
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 CONFIGS, NAMESPACES = "/nacos/v1/cs/configs", "/nacos/v1/console/namespaces"
 SERVICE, CATALOGUE = "/nacos/v1/ns/service", "/nacos/v1/ns/catalog/services"

@@ -16,8 +16,8 @@ from ssgovern.capabilities.rules.enforcers.reports import reported_by, reported_
 from ssgovern.capabilities.rules.enforcers.sdk import KNOWN_FEATURES
 from ssgovern.capabilities.rules.language import roles
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.model import Instance
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 
 A, B = Instance("a", "10.0.0.1", 80), Instance("b", "10.0.0.2", 80)
 SPRING = {"preserved.register.source": "SPRING_CLOUD"}

@@ -21,8 +21,8 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import StoredDocument
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.server.api.http.console.error_texts import fault
 
 HEAD = "kind: limit\nservice: a\n"

@@ -29,9 +29,9 @@ from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.capabilities.rules.sdk.pairing import HOLD_S
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.client.following.watches import Watches
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.server.service import push
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.worker_queue import WorkerQueue

@@ -23,8 +23,8 @@ from ssgovern.capabilities.seata.participants import result_of
 from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.capabilities.seata.wire import BranchStatus, Code, FrameKind, Status, Type
 from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import ConfigError, UnavailableError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import transactions_pb2 as pb
 

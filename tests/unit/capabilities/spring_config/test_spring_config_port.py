@@ -13,8 +13,8 @@ from support.foreign import GUARDED, Served, with_protocols
 
 from ssgovern import Audience
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import NotFoundError, UnavailableError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.topic_cache import CachedTopic
 from ssgovern.server.node.config.load import load_config
 

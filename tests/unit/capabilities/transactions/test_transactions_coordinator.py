@@ -14,7 +14,6 @@ import ssgovern
 from ssgovern.capabilities.transactions import limits
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.worker import Worker
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -23,6 +22,7 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -27,8 +27,8 @@ from support.waiting import wait_until
 
 from ssgovern.capabilities.zookeeper import limits, wire
 from ssgovern.capabilities.zookeeper.wire import Code, Op, WatchEvent
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import RemoteProtocolError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 PROVIDERS = "/dubbo/com.shop.Orders/providers"
 URL = "dubbo://10.0.0.1:20880/com.shop.Orders?group=eu&methods=a,b&version=1.0"

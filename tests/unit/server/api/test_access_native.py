@@ -20,10 +20,10 @@ from support.nodes import (
     simulate,
 )
 
-from ssgovern.client.operating.access import TokenUses, merged_uses
 from ssgovern.core.controller.access import AccessState
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
 from ssgovern.server.api.native.access import GUARDS, guarded
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.service.access import token_hash

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.client.operating.audit import AuditPage
-from ssgovern.client.operating.observed import ClusterFact, Event, EventKind, EventPage
 from ssgovern.model import LogPosition, ServiceKey
+from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.operating.observed import ClusterFact, Event, EventKind, EventPage
 from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.client_views import audit
 from ssgovern.server.api.http.console.event_views import EventSelection, events

@@ -20,10 +20,10 @@ from support.ports import free_port
 from support.web import Site
 
 from ssgovern import limits
-from ssgovern.client.operating.observed import EventKind, FieldChange
-from ssgovern.client.registry import Registry
 from ssgovern.errors import ShuttingDownError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
+from ssgovern.sdk.client.operating.observed import EventKind, FieldChange
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.http.console import live, views
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.console.event_views import item_of

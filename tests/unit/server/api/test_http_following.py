@@ -15,9 +15,9 @@ from support.waiting import until
 from support.web import FarNodes, Site, in_loop
 
 from ssgovern import limits
-from ssgovern.client.values import Change
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId, shard_of
+from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.http import bodies
 from ssgovern.server.api.http.answers import Stream
 from ssgovern.server.api.http.endpoints import following

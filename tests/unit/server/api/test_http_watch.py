@@ -13,9 +13,9 @@ from support.waiting import until
 from support.web import Site, in_loop
 
 from ssgovern import limits
-from ssgovern.client.values import Change
 from ssgovern.errors import ErrorCode
 from ssgovern.model import shard_of
+from ssgovern.sdk.client.values import Change
 
 
 def on_port(body: Callable[[Port], Awaitable[None]]) -> None:

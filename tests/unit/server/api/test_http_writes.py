@@ -14,9 +14,9 @@ from support.node_cores import Answer, Wire
 from support.web import Site
 
 from ssgovern import limits
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.errors import ErrorCode, OutcomeUnknownError
 from ssgovern.model import LogPosition, session_id_of, shard_of
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.server.api.http import bodies
 from ssgovern.server.api.http.endpoints import leases
 from ssgovern.wire.codec import key_to_wire

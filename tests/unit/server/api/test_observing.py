@@ -12,9 +12,9 @@ from support.nodes import Raw, RefusedError, Stage, for_real, simulate
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.client.operating.observed import Event, EventKind
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.operating.observed import Event, EventKind
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, native_pb2
 

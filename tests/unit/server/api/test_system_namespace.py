@@ -13,9 +13,9 @@ from test_access_native import command, new_token, set_up, who
 
 import ssgovern
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.sim.world.runtime import SimRuntime

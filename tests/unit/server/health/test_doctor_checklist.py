@@ -9,8 +9,8 @@ import pytest
 from support.health_reports import DAY_MS, NOW_MS, sound
 
 from ssgovern.cli.doctor.reaching import Reached, check_reached, closed_ports
-from ssgovern.client.operating.administration import status_from_wire
-from ssgovern.client.values import ClusterStatus
+from ssgovern.sdk.client.operating.administration import status_from_wire
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.checklist import check_access, check_denials, check_list
 from ssgovern.server.health.nodes import facts_of
 from ssgovern.server.node.health.redaction import RecentWarnings, scrubbed

@@ -17,9 +17,9 @@ from prometheus_client.samples import Sample
 from support.builders import ORDERS
 from support.nodes import Stage, config_of, simulate
 
-from ssgovern.client.registry import Registry
 from ssgovern.model import shard_of
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.config.keys import HttpConfig
 from ssgovern.server.node.http import NodeBackend

@@ -62,8 +62,8 @@ from ssgovern.cli.output import (
     visible,
 )
 from ssgovern.cli.services.drain import missing, print_unconfirmed, show_subscribers
-from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
+from ssgovern.sdk.client.registry import Registry
 
 P = ParamSpec("P")
 T = TypeVar("T")

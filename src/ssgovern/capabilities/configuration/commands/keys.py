@@ -16,7 +16,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
-from ssgovern.client.registry import Registry
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import by_node, named
 from ssgovern.server.health.nodes import facts_of
 from ssgovern.wire.pb import health_pb2

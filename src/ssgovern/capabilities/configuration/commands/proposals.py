@@ -17,7 +17,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table, visible
-from ssgovern.client.registry import Registry
+from ssgovern.sdk.client.registry import Registry
 
 _HELP = """\b
 An item is protected if a custom role grants `config-approve` for it. A change to it stays a

@@ -29,10 +29,10 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
-from ssgovern.client.following.subscription import Subscription
-from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Instance
+from ssgovern.sdk.client.following.subscription import Subscription
+from ssgovern.sdk.client.registry import Registry
 
 if TYPE_CHECKING:
     from jinja2 import Template

@@ -10,9 +10,9 @@ import asyncio
 from dataclasses import replace
 
 from ssgovern.cli.services.drain import print_warnings
-from ssgovern.client.operating.delivery import ANSWER_S, OnDelivery
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
-from ssgovern.client.registry import Registry
+from ssgovern.sdk.client.operating.delivery import ANSWER_S, OnDelivery
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
+from ssgovern.sdk.client.registry import Registry
 
 _PAUSE_S = 0.25
 _PROGRESS_S = 1.0

@@ -15,9 +15,9 @@ from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.items_for import NEWEST, READ_SECRET, ItemsFor
 from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
-from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.sdk.client.operating.pages import merge_pages
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.problems import RefusedError

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
-from ssgovern.client.registry import Registry
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.transport.worker_queue import WorkerQueue
 
 

@@ -7,9 +7,9 @@ from ssgovern.capabilities.configuration.sdk.documents import (
     version_from_wire,
 )
 from ssgovern.capabilities.configuration.sdk.values import ConfigProposal, ConfigVersion
-from ssgovern.client import arguments
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.model import DEFAULT_GROUP, check_name
+from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -19,8 +19,8 @@ from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix as Async
 from ssgovern.capabilities.configuration.sdk.values import (
     ConfigVersion,
 )
-from ssgovern.client import registry as client
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.client import registry as client
 
 T = TypeVar("T")
 

@@ -34,13 +34,13 @@ from ssgovern.capabilities.configuration.sdk.values import (
     ConfigRelease,
     ConfigVersion,
 )
-from ssgovern.client import arguments
-from ssgovern.client.base import RegistryBase
-from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.operating.delivery import OnDelivery
-from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, check_name, check_prefix
+from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.base import RegistryBase
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.operating.delivery import OnDelivery
+from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

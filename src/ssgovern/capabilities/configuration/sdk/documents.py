@@ -12,8 +12,8 @@ from ssgovern.capabilities.configuration.sdk.values import (
     ConfigRelease,
     ConfigVersion,
 )
-from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.model import LogPosition
+from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 

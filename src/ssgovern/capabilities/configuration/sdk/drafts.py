@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ssgovern.capabilities.configuration.sdk.content import bytes_of, check_size, type_of
-from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client import arguments
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -20,14 +20,14 @@ from ssgovern.capabilities.configuration.sdk.documents import (
     write_version,
 )
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.client.following.documents import ReceivedDocument
-from ssgovern.client.following.view import TopicView
-from ssgovern.client.following.watch import Target, Watch
-from ssgovern.client.following.watches import Watches
-from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.model.topics import Usage
+from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.client.following.view import TopicView
+from ssgovern.sdk.client.following.watch import Target, Watch
+from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.values import Change
 
 Fetch = Callable[[str, int], Awaitable[ConfigVersion]]
 """Reads a version of an item with its content."""

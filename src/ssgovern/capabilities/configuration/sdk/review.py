@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import SsGovernError
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 INCOMPLETE = "review-incomplete"

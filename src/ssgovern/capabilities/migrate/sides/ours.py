@@ -17,9 +17,6 @@ from dataclasses import replace
 from ssgovern.capabilities.migrate.copies import DIGEST, SideInstance
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
-from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
-from ssgovern.client.registering.registration import checked
-from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -29,6 +26,9 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Instance, ServiceKey, Status, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.sdk.client.registering.registration import checked
+from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import native_pb2

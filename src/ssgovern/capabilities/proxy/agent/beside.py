@@ -22,8 +22,8 @@ from ssgovern.capabilities.proxy.envoy.trust import write_trust
 from ssgovern.capabilities.rules.enforcers.reports import reported_by
 from ssgovern.capabilities.rules.language import roles
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
-from ssgovern.client.registry import Registry
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.registry import Registry
 
 __all__ = ["InboundPort", "ServedPlace", "SidecarPlan", "SidecarPorts", "agent_for"]
 

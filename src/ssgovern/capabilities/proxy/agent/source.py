@@ -19,14 +19,14 @@ from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.sdk.follower import RESUBSCRIBE_S
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.capabilities.rules.sdk.pairing import RulePairing
-from ssgovern.client.following.subscription import CACHE_GRACE_S
-from ssgovern.client.following.view import TopicView
-from ssgovern.client.following.watch import Watch
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import Change
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
+from ssgovern.sdk.client.following.view import TopicView
+from ssgovern.sdk.client.following.watch import Watch
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import Change
 
 SourceForm = Literal["own", "callee", "host"]
 """The proxy's own service, of which only rules matter; a called service; or a name that is most

@@ -21,14 +21,14 @@ from ssgovern.capabilities.proxy.envoy.bootstrap import grpc_bootstrap
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.options import Target
 from ssgovern.cli.run.lifetime import announcer, first
-from ssgovern.client.connecting.introduction import (
+from ssgovern.errors import ConfigError, InvalidArgumentError
+from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.connecting.introduction import (
     RUN_LABELS_VARIABLE,
     RUN_PORT_VARIABLE,
     RUN_SERVICE_VARIABLE,
 )
-from ssgovern.client.registering.presence import Place
-from ssgovern.errors import ConfigError, InvalidArgumentError
-from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.registering.presence import Place
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.proxy.agent.agent import Agent

@@ -29,11 +29,11 @@ from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.run.lifetime import StopSignals, announcer, first
-from ssgovern.client.registry import Registry
 from ssgovern.errors import ConfigError, PermissionDeniedError, SsGovernError
 from ssgovern.model import ServiceKey, check_key
 from ssgovern.model.hosts import network_in
 from ssgovern.runtime.container import describe_probe
+from ssgovern.sdk.client.registry import Registry
 
 _TLS_PORT = 8443
 _ASK_S = 5.0

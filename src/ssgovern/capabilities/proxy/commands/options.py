@@ -13,7 +13,7 @@ import click
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
-from ssgovern.client.registry import OnConnection, Registry
+from ssgovern.sdk.client.registry import OnConnection, Registry
 
 F = TypeVar("F", bound=Callable[..., object])
 

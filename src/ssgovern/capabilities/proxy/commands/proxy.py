@@ -16,8 +16,8 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
 from ssgovern.cli.run.lifetime import StopSignals, announcer, first, keep_registered
 from ssgovern.cli.services.instances import instance_options
-from ssgovern.client.registering.presence import Place, Presence
 from ssgovern.model import ServiceKey, check_key
+from ssgovern.sdk.client.registering.presence import Place, Presence
 
 _SCHEDULE = CheckSchedule(interval_s=2.0, failures=3)
 _HELP = """\b

@@ -17,7 +17,6 @@ from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, print_table, toned, visible
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     DeadlineExceededError,
     NotFoundError,
@@ -28,6 +27,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 

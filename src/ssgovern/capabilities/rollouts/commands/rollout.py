@@ -20,8 +20,8 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
-from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client.registry import Registry
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.rollouts.commands.following import RolloutClient

@@ -9,8 +9,8 @@ import click
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.options import Target
 from ssgovern.cli.services.groups import group_advice, in_only_group, other_groups
-from ssgovern.client.registry import Registry
 from ssgovern.errors import PermissionDeniedError
+from ssgovern.sdk.client.registry import Registry
 
 
 async def store_for_reading(target: Target, registry: Registry, service: str) -> RuleStore:

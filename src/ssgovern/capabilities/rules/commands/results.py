@@ -31,7 +31,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing, print_warnings
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -47,7 +47,6 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -55,6 +54,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Instance
+from ssgovern.sdk.client.registry import Registry
 
 _EXAMPLES = """\b
 A file of rules, orders.yaml:

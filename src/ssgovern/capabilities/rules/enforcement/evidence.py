@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from ssgovern.capabilities.rules.enforcement.status import ProcessVerdict
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.model.instance import is_of_dubbo
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,11 +17,11 @@ from ssgovern.capabilities.rules.language.model import (
     RuleDocument,
 )
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.client.operating.subscribers import NODE_CLIENT_NAME, Subscriber
 from ssgovern.errors import (
     PermissionDeniedError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Subscriber
 
 
 class OutdatedClient(NamedTuple):

@@ -37,8 +37,8 @@ from ssgovern.capabilities.rules.language.model import (
     RuleDocument,
     SwitchRule,
 )
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.model import DEFAULT_GROUP, Instance
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 
 _NOTICEABLY_LATE_S = 3.0
 """A time-out below this is only partly enforced if it may end a call 1 s late."""

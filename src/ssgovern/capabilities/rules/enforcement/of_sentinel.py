@@ -16,8 +16,8 @@ from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVer
 from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
 from ssgovern.capabilities.rules.java import gateway, sentinel
 from ssgovern.capabilities.rules.language.model import LimitRule, Rule
-from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.model import Instance
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 
 _FLOWS = "-flow-rules"
 

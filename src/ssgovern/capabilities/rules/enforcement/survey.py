@@ -29,7 +29,6 @@ from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
-from ssgovern.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -39,6 +38,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.wire.pb import telemetry_pb2
 
 PATIENCE_S = 10.0

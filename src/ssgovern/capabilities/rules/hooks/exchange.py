@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from ssgovern.capabilities.rules.sdk.balancing import Upstream
     from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
     from ssgovern.capabilities.rules.sdk.target import CallTarget
-    from ssgovern.client.registry import Registry
     from ssgovern.errors import SsGovernError
+    from ssgovern.sdk.client.registry import Registry
 
 AnyRegistry: TypeAlias = "Registry | blocking.Registry"
 HeaderPairs: TypeAlias = Sequence[tuple[str, str]]

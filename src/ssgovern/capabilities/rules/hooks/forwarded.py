@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from ipaddress import ip_address
 
-from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import network_in
+from ssgovern.sdk.client import arguments
 
 _HOPS_MAX = 16
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from ssgovern.client.registering.listening import ListeningSocket
-from ssgovern.client.registering.presence import Presence
+from ssgovern.sdk.client.registering.listening import ListeningSocket
+from ssgovern.sdk.client.registering.presence import Presence
 
 LOOK_S = 60.0
 """How long a thread looks for the server's listening socket. The first request looks again."""

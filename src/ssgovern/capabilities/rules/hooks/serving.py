@@ -13,11 +13,11 @@ from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of, is_offline
 from ssgovern.capabilities.rules.sdk.state import ServedPlace
-from ssgovern.client.connecting.credentials import TokenSource
-from ssgovern.client.connecting.tls import TlsOption
-from ssgovern.client.registering.listening import listening_sockets
-from ssgovern.client.registering.presence import Place
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.client.connecting.credentials import TokenSource
+from ssgovern.sdk.client.connecting.tls import TlsOption
+from ssgovern.sdk.client.registering.listening import listening_sockets
+from ssgovern.sdk.client.registering.presence import Place
 
 LISTENS_WITHIN_S = 10.0
 """A process that listens elsewhere, but not at its port, is warned after this long."""

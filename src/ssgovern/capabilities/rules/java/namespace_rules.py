@@ -15,9 +15,9 @@ from dataclasses import replace
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.capabilities.rules.language.model import RuleDocument
-from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.rules")
 

@@ -19,9 +19,9 @@ from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.capabilities.rules.java.namespace_rules import NamespaceRules
 from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
-from ssgovern.client.following.watch import Target
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
+from ssgovern.sdk.client.following.watch import Target
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.derived import DerivedContent

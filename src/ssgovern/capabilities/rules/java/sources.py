@@ -20,8 +20,8 @@ from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.language.parsing import read_canonical
-from ssgovern.client.following.watch import Target
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.following.watch import Target
 from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2

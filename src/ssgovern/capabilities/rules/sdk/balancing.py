@@ -17,8 +17,8 @@ from zlib import crc32
 from ssgovern.capabilities.rules.language.matching import compile_key, labels_of, sticky_point
 from ssgovern.capabilities.rules.language.model import BalancePolicy
 from ssgovern.capabilities.rules.language.request import RequestFacts
-from ssgovern.client.following.balancer import WeightedPool
 from ssgovern.model import Instance
+from ssgovern.sdk.client.following.balancer import WeightedPool
 
 WARMUP_FLOOR = 0.1
 WARMUP_STEPS = 20

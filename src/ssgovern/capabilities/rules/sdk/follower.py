@@ -28,13 +28,13 @@ from ssgovern.capabilities.rules.sdk.pairing import RulePairing
 from ssgovern.capabilities.rules.sdk.probing import probe_until_closed
 from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimits
 from ssgovern.capabilities.rules.sdk.target import CallTarget
-from ssgovern.client.following.subscription import CACHE_GRACE_S
-from ssgovern.client.following.watch import ShardPattern, Watch
-from ssgovern.client.following.watches import Watches
-from ssgovern.client.registry import Registry
-from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
+from ssgovern.sdk.client.following.watch import ShardPattern, Watch
+from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import Change
 
 _logger = logging.getLogger("ssgovern.calls")
 

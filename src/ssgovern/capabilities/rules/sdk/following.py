@@ -26,13 +26,13 @@ from ssgovern.capabilities.rules.language.model import (
     RuleSet,
 )
 from ssgovern.capabilities.rules.language.parsing import ReadDocument, read_canonical
-from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.following.view import CompanionRevisions
-from ssgovern.client.following.watch import ShardPattern
 from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.following.view import CompanionRevisions
+from ssgovern.sdk.client.following.watch import ShardPattern
 
 _logger = logging.getLogger("ssgovern.rules")
 

@@ -41,12 +41,12 @@ from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, lo
 from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
 from ssgovern.capabilities.telemetry.sdk.reporter import report_for
-from ssgovern.client.capability import kept_with
-from ssgovern.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
-from ssgovern.client.registry import Registry, name_process
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.runtime.threads import result_of
+from ssgovern.sdk.client.capability import kept_with
+from ssgovern.sdk.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
+from ssgovern.sdk.client.registry import Registry, name_process
 
 _logger = logging.getLogger("ssgovern.calls")
 

@@ -16,9 +16,9 @@ from contextvars import Context
 from typing import Any
 
 from ssgovern.blocking import registry as blocking
-from ssgovern.client.following.cache_directory import default_cache_dir
-from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError
+from ssgovern.sdk.client.following.cache_directory import default_cache_dir
+from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.calls")
 

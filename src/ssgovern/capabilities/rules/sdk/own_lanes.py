@@ -10,8 +10,8 @@ from weakref import WeakSet
 
 from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
 from ssgovern.capabilities.rules.language.model import LaneRule
-from ssgovern.client.connecting.introduction import RUN_LABELS_VARIABLE
 from ssgovern.model import Instance
+from ssgovern.sdk.client.connecting.introduction import RUN_LABELS_VARIABLE
 
 
 class Serving(Protocol):

@@ -16,11 +16,11 @@ import logging
 from collections.abc import Callable
 
 from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.client.following.view import TopicView
-from ssgovern.client.following.watches import Watches
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
 from ssgovern.model.topics import UNVERSIONED, Usage
+from ssgovern.sdk.client.following.view import TopicView
+from ssgovern.sdk.client.following.watches import Watches
 
 _logger = logging.getLogger("ssgovern.calls")
 

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
 from ssgovern.capabilities.rules.sdk.plans import Destination
 from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
-from ssgovern.client.following.balancer import lacks_only_health
+from ssgovern.sdk.client.following.balancer import lacks_only_health
 
 
 @dataclass(frozen=True, slots=True)

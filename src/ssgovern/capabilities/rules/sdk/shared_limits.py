@@ -28,11 +28,11 @@ from ssgovern.capabilities.rules.quota.bucket import CallVerdict, CounterState, 
 from ssgovern.capabilities.rules.quota.estimates import CounterEstimate, CounterEstimates
 from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
 from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
-from ssgovern.client.base import RegistryBase
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.base import RegistryBase
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import quota_pb2
 

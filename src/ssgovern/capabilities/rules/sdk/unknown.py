@@ -20,9 +20,9 @@ from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.sdk.context import monotonic_s
 from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.rules.sdk.names import GROUP_SEPARATOR, CalledName, parse_name
-from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.calls")
 

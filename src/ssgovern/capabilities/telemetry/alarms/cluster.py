@@ -27,10 +27,10 @@ from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSw
 from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.capabilities.transactions.ids import TRANSACTIONS
-from ssgovern.client.capability import in_namespace
-from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.capability import in_namespace
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

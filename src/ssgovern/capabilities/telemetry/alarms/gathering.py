@@ -27,10 +27,10 @@ from ssgovern.capabilities.telemetry.changes.items import ItemScan, changes_here
 from ssgovern.capabilities.telemetry.changes.listing import ChangeRights, list_changes
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.errors import UnavailableError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.service.placement import check_holds, mask_of
 from ssgovern.server.service.registry import RegistryService

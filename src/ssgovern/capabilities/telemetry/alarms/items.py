@@ -9,9 +9,9 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from ssgovern.capabilities.telemetry.alarms.ledger import R, decode, encode
-from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.registry import Registry
 
 T = TypeVar("T")
 

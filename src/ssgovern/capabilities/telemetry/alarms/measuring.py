@@ -23,8 +23,8 @@ from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
 from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
 from ssgovern.capabilities.telemetry.collector.histograms import grouped
 from ssgovern.capabilities.telemetry.ingest.batch import OTHER
-from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError
+from ssgovern.sdk.client.values import ServiceSummary
 
 A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]

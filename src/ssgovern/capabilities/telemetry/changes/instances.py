@@ -34,9 +34,9 @@ from ssgovern.capabilities.telemetry.changes.versions import (
     turning_points,
 )
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQuery, TopologyQuery
-from ssgovern.client.operating.observed import Event, EventFilter, EventKind
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.model.copies import home_site
+from ssgovern.sdk.client.operating.observed import Event, EventFilter, EventKind
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.rendering import service_url
 

@@ -29,11 +29,11 @@ from ssgovern.capabilities.telemetry.service import TelemetryService, lacks_coll
 from ssgovern.capabilities.telemetry.subscribed import Subscriptions, ask_clients, item_readers
 from ssgovern.capabilities.telemetry.time_ranges import range_ms
 from ssgovern.capability import with_component
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType

@@ -18,7 +18,6 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     ConfigError,
     PermissionDeniedError,
@@ -27,6 +26,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Reach
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

@@ -32,7 +32,6 @@ from ssgovern.capabilities.telemetry.store.records import RecordStore
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
 from ssgovern.capabilities.telemetry.store.victorialogs import VictoriaRecords, store_id
-from ssgovern.client.registry import Registry
 from ssgovern.errors import (
     ConfigError,
     DeadlineExceededError,
@@ -45,6 +44,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.container import check_writable, memory_bytes_max
 from ssgovern.runtime.process import resident_bytes
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.transport.descriptors import Descriptors

@@ -24,7 +24,7 @@ from ssgovern.capabilities.telemetry.streaming import (
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import bytes_text, print_json, print_table, visible
-from ssgovern.client.registry import Registry
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _NOTHING = "nothing in this namespace and range of time"

@@ -135,10 +135,10 @@ async def _collect(
 ) -> int:
     from ssgovern.capabilities.telemetry.collector.process import Collector, CollectorPlan
     from ssgovern.cli.interrupt import stop_requested
-    from ssgovern.client.connecting.credentials import read_token
-    from ssgovern.client.registry import connect
     from ssgovern.runtime.real import RealRuntime
     from ssgovern.runtime.tasks import cancelled
+    from ssgovern.sdk.client.connecting.credentials import read_token
+    from ssgovern.sdk.client.registry import connect
     from ssgovern.server.node.tls.ports import NodeTls
 
     runtime, settings = RealRuntime(), config.section("telemetry")

@@ -18,8 +18,8 @@ from ssgovern.capabilities.telemetry.console.layout import Pair
 from ssgovern.capabilities.telemetry.console.picture import TopologyPicture, layout_of, picture_of
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.subscribed import Subscriptions, ask_clients
-from ssgovern.client.operating.all_nodes import split_errors
 from ssgovern.errors import SsGovernError
+from ssgovern.sdk.client.operating.all_nodes import split_errors
 from ssgovern.transport.worker_queue import WorkerQueue
 
 SECTIONS = ("findings", "choices", "picture", "caption", "services")

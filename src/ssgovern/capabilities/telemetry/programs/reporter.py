@@ -33,9 +33,9 @@ from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, encodable
 from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.reporter import FLUSH_S
 from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings, read_environment
-from ssgovern.client.registering.presence import Place
-from ssgovern.client.registry import Registry
 from ssgovern.model import instance_id
+from ssgovern.sdk.client.registering.presence import Place
+from ssgovern.sdk.client.registry import Registry
 
 _TICK_S, _SEND_S = 0.2, 1.0
 _HELD_MAX = 20_000

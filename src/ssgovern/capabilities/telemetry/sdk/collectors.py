@@ -5,9 +5,9 @@ Collectors register as instances of one service, whose name is defined here.
 
 from __future__ import annotations
 
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 COLLECTORS = ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, "ssg-telemetry")

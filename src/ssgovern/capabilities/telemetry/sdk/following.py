@@ -25,12 +25,12 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
     item_of,
     read_settings,
 )
-from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.connecting.addresses import parse_addresses
-from ssgovern.client.registry import Registry
 from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import Usage
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.connecting.addresses import parse_addresses
+from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.reporter")
 

@@ -27,9 +27,9 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
     read_settings,
 )
 from ssgovern.capabilities.telemetry.sdk.source import ReportedGovernor, ReportSource
-from ssgovern.client import arguments
-from ssgovern.client.registry import Registry
 from ssgovern.runtime.threads import NativeThread, wait_for
+from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.reporter")
 

@@ -42,8 +42,8 @@ from ssgovern.capabilities.telemetry.sdk.messages import (
 from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
 from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings
-from ssgovern.client.registry import Registry
 from ssgovern.model import instance_id
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.pb.telemetry_pb2 import ReportedRule
 
 FIRST_TRACES = 5

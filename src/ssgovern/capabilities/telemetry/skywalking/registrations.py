@@ -15,11 +15,11 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.skywalking import limits
-from ssgovern.client.capability import in_namespace
-from ssgovern.client.registry import Registry
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
 from ssgovern.model.instance import version_of
+from ssgovern.sdk.client.capability import in_namespace
+from ssgovern.sdk.client.registry import Registry
 
 log = logging.getLogger("ssgovern.telemetry")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from ssgovern.blocking.thread import LoopThread
 from ssgovern.blocking.wrappers import waits
 from ssgovern.capabilities.transactions.sdk.calls import TransactionCalls, participant_of
-from ssgovern.client import registry as client
+from ssgovern.sdk.client import registry as client
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource

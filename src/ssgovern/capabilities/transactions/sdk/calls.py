@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING
 
-from ssgovern.client.base import RegistryBase
-from ssgovern.client.capability import CapabilityClient, kept_with
+from ssgovern.sdk.client.base import RegistryBase
+from ssgovern.sdk.client.capability import CapabilityClient, kept_with
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.sdk.participant import Participant

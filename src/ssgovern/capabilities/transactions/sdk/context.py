@@ -18,7 +18,7 @@ from ssgovern.capabilities.rules.sdk.context import (
 )
 from ssgovern.capabilities.rules.sdk.context import CallOutcome as CallOutcome
 from ssgovern.capabilities.rules.sdk.own_lanes import own_lanes, wait_for_lane_rules
-from ssgovern.client.capability import CapabilityClient
+from ssgovern.sdk.client.capability import CapabilityClient
 
 
 def present_xid() -> str:

@@ -9,8 +9,8 @@ from typing import Any
 
 from ssgovern.capabilities.transactions.sdk.either import resolved
 from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
-from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client import arguments
 
 StepHandler = Callable[[Step], Any]
 Connect = Callable[[], Any]

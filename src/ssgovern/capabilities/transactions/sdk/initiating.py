@@ -31,8 +31,6 @@ from ssgovern.capabilities.transactions.sdk.values import (
     encode_steps,
     results_from,
 )
-from ssgovern.client import arguments
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import (
     ClosedError,
     InvalidArgumentError,
@@ -42,6 +40,8 @@ from ssgovern.errors import (
     in_doubt,
 )
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.transactions")

@@ -33,8 +33,8 @@ from ssgovern.capabilities.transactions.sdk.values import (
     encode_result,
 )
 from ssgovern.capabilities.transactions.worker import Worker
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.transactions")

@@ -12,8 +12,8 @@ from ssgovern.capabilities.transactions.sdk.either import directly
 from ssgovern.capabilities.transactions.sdk.participant import Participant
 from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
 from ssgovern.capabilities.transactions.sdk.values import Steps
-from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client import arguments
 
 H = TypeVar("H", bound=Callable[[Step], Any] | Callable[[Step, Any], Any])
 

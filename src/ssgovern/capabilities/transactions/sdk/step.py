@@ -13,9 +13,9 @@ from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
 from ssgovern.capabilities.transactions.sdk.databases import database_of, is_passing
 from ssgovern.capabilities.transactions.sdk.either import EitherWith
 from ssgovern.capabilities.transactions.sdk.values import encode_result, results_from
-from ssgovern.client.capability import CapabilityClient
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 OrderName: TypeAlias = Literal["do", "confirm", "undo", "check"]

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from ssgovern.capabilities.transactions import validation
-from ssgovern.client import arguments
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.client import arguments
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 Steps: TypeAlias = Iterable[tuple[str, object]]

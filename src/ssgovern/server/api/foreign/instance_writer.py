@@ -15,12 +15,12 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.core.registry.entries import undecided
 from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.topic_cache import ServiceCache
 from ssgovern.server.service.access import Access

@@ -13,10 +13,10 @@ import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from ssgovern import limits
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.core.controller.state import NodeRow
 from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.model import NodeId
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import MessageType

@@ -22,14 +22,14 @@ from typing import Any, ClassVar, Generic, TypeAlias, TypeVar, cast
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.client.following.documents import ReceivedDocument
-from ssgovern.client.following.view import DocumentView
-from ssgovern.client.following.watch import Target
-from ssgovern.client.following.watches import Watches
-from ssgovern.client.values import Change
 from ssgovern.errors import OverloadedError, UnavailableError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, check_name, valid_key
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.client.following.view import DocumentView
+from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.own_shards import own_topics
 from ssgovern.server.api.http.backend import Backend

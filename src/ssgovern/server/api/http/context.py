@@ -9,8 +9,8 @@ import asyncio
 from collections import OrderedDict
 
 from ssgovern import limits
-from ssgovern.client.following.watch import Target
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.following.watch import Target
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.watches import WaitingRequests
 from ssgovern.server.api.remote_changes import RemoteChanges

@@ -10,9 +10,9 @@ import asyncio
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.client.operating.all_nodes import ask_nodes
 from ssgovern.errors import Cause, DeadlineExceededError, SsGovernError
 from ssgovern.model import NodeId
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes
 from ssgovern.server.node.membership.cluster import ClusterMembership
 from ssgovern.transport.channel import DialRefusedError
 from ssgovern.transport.links import LARGE_PING, PeerLinks

@@ -12,11 +12,11 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from ssgovern.client.operating.administration import status_from_wire
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.client.values import ClusterStatus
 from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import NodeId
+from ssgovern.sdk.client.operating.administration import status_from_wire
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.health.backups import backup_age
 from ssgovern.server.health.findings import Finding, Health, found, to_wire

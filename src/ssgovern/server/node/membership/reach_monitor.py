@@ -13,10 +13,10 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.core.controller.safety import named
 from ssgovern.model import NodeId
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.server.node.candidate.candidate import Candidate
 from ssgovern.server.node.membership.hand_over import hand_over_controller
 from ssgovern.server.node.membership.member_driver import MemberDriver

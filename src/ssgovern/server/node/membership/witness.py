@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ssgovern import limits
-from ssgovern.client.operating.all_nodes import ask_nodes
 from ssgovern.core.controller.safety import has_only_copy
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import NodeId
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.transport.links import LARGE_PING, PeerLinks
 from ssgovern.wire.codec import decode, encode

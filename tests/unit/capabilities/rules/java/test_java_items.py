@@ -19,7 +19,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 CONFIGS = "/nacos/v1/cs/configs"
 LIMITS, ROUTES = "@orders/ssg-rules.limit.yaml", "@orders/ssg-rules.route.yaml"

@@ -22,9 +22,9 @@ from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.capabilities.rules.sdk import shared_limits
 from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimiter, SharedLimits
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.native import capabilities
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import quota_pb2 as pb

@@ -17,9 +17,9 @@ from ssgovern.capabilities.telemetry.alarms import watching
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.alarms.measuring import measure
 from ssgovern.capabilities.telemetry.alarms.native import documents_page
-from ssgovern.client.values import ServiceSummary
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 AT_MS = NOW_MS - 30_000

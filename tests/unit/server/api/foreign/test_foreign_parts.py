@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from support.foreign import GUARDED, Served, with_protocols
 
 from ssgovern import limits
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.errors import (
     ConfigError,
     InvalidArgumentError,
@@ -23,6 +22,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.http import Router, json_bytes, parse_json, parse_pairs
 from ssgovern.server.api.foreign.tickets import Tickets

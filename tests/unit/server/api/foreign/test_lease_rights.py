@@ -12,10 +12,10 @@ from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from support.ports import free_port
 
 import ssgovern
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey, shard_of
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.endpoints.leases import token_of
 from ssgovern.wire.pb import model_pb2, native_pb2

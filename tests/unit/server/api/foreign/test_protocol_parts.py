@@ -18,8 +18,6 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
@@ -31,6 +29,8 @@ from ssgovern.errors import (
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import ConnectionLeases, Write
 from ssgovern.server.api.foreign.context import ProtocolContext

@@ -13,10 +13,10 @@ import pytest
 from support.foreign import GUARDED, Served, with_protocols
 from support.nacos_clients import nacos_port
 
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import ConfigError, UnauthenticatedError
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.server.service.access import Access

@@ -13,9 +13,9 @@ from difflib import get_close_matches
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
 from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import Renderer, clock
 from ssgovern.server.service.access import check_password, role_names

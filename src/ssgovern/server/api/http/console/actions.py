@@ -11,10 +11,10 @@ from typing import NamedTuple
 from starlette.types import Scope
 
 from ssgovern import limits
-from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.texts import Language, say
 from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client

@@ -10,12 +10,12 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.client.operating.access import TokenUses
-from ssgovern.client.operating.audit import AuditPage
-from ssgovern.client.operating.observed import SessionPage
-from ssgovern.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition
+from ssgovern.sdk.client.operating.access import TokenUses
+from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.operating.observed import SessionPage
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.event_views import EventSelection, changes_of
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, span

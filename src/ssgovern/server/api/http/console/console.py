@@ -18,8 +18,6 @@ from starlette.types import Receive, Scope, Send
 
 from ssgovern import limits
 from ssgovern.capability import as_component
-from ssgovern.client.operating.access import AccessAdministration
-from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.core.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
     NotFoundError,
@@ -29,6 +27,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import SHARDS, Reach, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console import (

@@ -14,8 +14,14 @@ from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
 
 from ssgovern import limits
-from ssgovern.client.operating.observed import ClusterFact, Event, EventFilter, EventKind, EventPage
 from ssgovern.errors import SsGovernError
+from ssgovern.sdk.client.operating.observed import (
+    ClusterFact,
+    Event,
+    EventFilter,
+    EventKind,
+    EventPage,
+)
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 
 SHOWN, SHOWN_MAX = 100, 500

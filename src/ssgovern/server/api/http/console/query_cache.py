@@ -15,13 +15,13 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeVar, cast
 
 from ssgovern import limits
-from ssgovern.client.operating.access import TokenUses, merged_uses
-from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.client.operating.audit import AuditPage
-from ssgovern.client.operating.observed import EventFilter, EventPage, SessionPage
-from ssgovern.client.operating.subscribers import ServiceSubscribers
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
+from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.operating.observed import EventFilter, EventPage, SessionPage
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_from_wire, reach_to_wire

@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import AsyncGenerator
 
 from ssgovern import limits
-from ssgovern.client.operating.observed import Event, SessionStatus
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.client.operating.observed import Event, SessionStatus
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext

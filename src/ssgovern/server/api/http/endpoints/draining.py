@@ -9,9 +9,9 @@ from __future__ import annotations
 from starlette.types import Scope
 
 from ssgovern import limits
-from ssgovern.client.operating.subscribers import Delivery, Subscriber
-from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
+from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer

@@ -19,7 +19,6 @@ from typing import Protocol
 from pydantic import BaseModel
 
 from ssgovern import limits
-from ssgovern.client.operating.all_nodes import ask_nodes
 from ssgovern.core.registry.subscriptions import within
 from ssgovern.errors import Retry, ShardUnavailableError, ShuttingDownError, SsGovernError
 from ssgovern.model import (
@@ -34,6 +33,7 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext

@@ -12,7 +12,6 @@ import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 
-from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.core.registry.health import has_lost_owner
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -22,6 +21,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, valid_key
+from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.backend import Backend

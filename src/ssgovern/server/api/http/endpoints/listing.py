@@ -14,14 +14,14 @@ from typing import Generic, Protocol, TypeVar
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.client.operating.all_nodes import ask_primaries, split_errors
-from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import (
     InvalidArgumentError,
     ShardUnavailableError,
     SsGovernError,
 )
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId, check_prefix
+from ssgovern.sdk.client.operating.all_nodes import ask_primaries, split_errors
+from ssgovern.sdk.client.operating.pages import merge_pages
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer

@@ -12,7 +12,6 @@ from itertools import islice
 from typing import NamedTuple, Protocol, get_args
 
 from ssgovern import limits
-from ssgovern.client.registering.registrar import Registrar
 from ssgovern.core.registry.entries import StoredInstance, is_available
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -22,6 +21,7 @@ from ssgovern.errors import (
     ShardUnavailableError,
 )
 from ssgovern.model import LogPosition, ServiceKey, check_instance_id, shard_of, valid_key
+from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 
 from starlette.types import Scope
 
-from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.core.registry.entries import undecided
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -21,6 +20,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import check_instance_id, instance_id
 from ssgovern.model.health import CheckState
+from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer

@@ -1,0 +1,175 @@
+"""Chooses the nodes that this client reads from: few of them, and different ones for each client.
+
+Pure. Every live, in-sync copy of a shard can serve that shard, so finding few nodes that serve all
+needed shards is a set cover problem. It is solved greedily, starting with the primaries of the
+client's own instances, to which the client is connected anyway.
+
+On its own, that would make all clients with the same subscriptions choose the same nodes. So each
+client also gives the nodes a ranking of its own, by rendezvous hashing of session and node. A node
+with a higher rank can win over one that serves slightly more shards. A node to which the connection
+was lost is avoided for a while.
+
+Invariant: `improve` proposes a change only to fewer nodes, or to the same number of nodes with
+higher ranks, so the choice never oscillates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from hashlib import blake2b
+
+from ssgovern.model import NodeId, ShardId
+from ssgovern.sdk.client.connecting.shard_map import NOBODY, ClientMap
+
+_RANK_WEIGHT = 2.0
+"""How much a node's rank counts when the client chooses the nodes to read shards from.
+
+A node scores 1 for each shard that it can serve, plus up to this much for its rank.
+"""
+
+
+class Spread:
+    """The client's ranking of nodes, and the nodes that it currently avoids."""
+
+    __slots__ = ("_avoided", "_map", "_own_shards", "_ranks", "_session_id")
+
+    def __init__(
+        self,
+        session_id: bytes,
+        shard_map: ClientMap,
+        own_shards: Callable[[], Iterable[ShardId]] = tuple,
+    ) -> None:
+        self._session_id = session_id
+        self._map = shard_map
+        self._own_shards = own_shards
+        """Returns the shards in which the client has instances."""
+        self._ranks: dict[NodeId, float] = {}
+        self._avoided: dict[NodeId, tuple[float, float]] = {}
+        """For each avoided node, two loop times: when to stop avoiding it, and when it failed."""
+
+    def avoid(self, node: NodeId, now_s: float, until_s: float) -> None:
+        """Avoid a node until `until_s`."""
+        self._avoided[node] = (until_s, now_s)
+
+    def avoids(self, node: NodeId, now_s: float) -> bool:
+        """Return whether a node is being avoided."""
+        until_s, _ = self._avoided.get(node, (0.0, 0.0))
+        return until_s > now_s
+
+    def avoids_any(self, now_s: float) -> bool:
+        """Drop expired entries; return whether any node is still avoided."""
+        self._avoided = {node: times for node, times in self._avoided.items() if times[0] > now_s}
+        return bool(self._avoided)
+
+    def is_good(self, shard: ShardId, node: NodeId, now_s: float) -> bool:
+        """Return whether a node is a live, in-sync copy of the shard and is not avoided."""
+        row = self._map.rows.get(shard)
+        if row is None or node not in row.holders:
+            return False
+        known = self._map.nodes.get(node)
+        in_sync = not row.in_sync or node in row.in_sync
+        return in_sync and known is not None and known.live and not self.avoids(node, now_s)
+
+    # --- one shard -------------------------------------------------------------------------
+
+    def holder(self, shard: ShardId, now_s: float) -> NodeId:
+        """Return the best node from which to read a shard, or 0 if no node holds the shard.
+
+        The choice does not consider which nodes the client uses for other shards.
+        """
+        row = self._map.rows.get(shard)
+        if row is None or not row.holders:
+            return NOBODY
+        good = self._good_copies(shard, now_s)
+        if good:
+            return self.best(good)
+        nodes = self._map.nodes
+        live = [node for node in row.holders if node in nodes and nodes[node].live]
+        # No copy is live, in sync and free of recent failures. Pick the one that failed longest
+        # ago, so that all are tried in turn.
+        failed = {node: self._avoided.get(node, (0.0, 0.0))[1] for node in live or row.holders}
+        longest_ago = min(failed.values())
+        return self.best([node for node, at_s in failed.items() if at_s == longest_ago])
+
+    def best(self, nodes: Iterable[NodeId]) -> NodeId:
+        """Return the highest-ranked of the given nodes."""
+        return max(nodes, key=self._rank)
+
+    # --- many shards -----------------------------------------------------------------------
+
+    def assign(
+        self, shards: Iterable[ShardId], in_use: Iterable[NodeId], now_s: float
+    ) -> dict[ShardId, NodeId]:
+        """Return the node from which to read each shard, or 0 for a shard that no node holds.
+
+        The nodes in `in_use` are preferred, so that the client needs few new connections.
+        """
+        primaries, used = self._primaries(), dict.fromkeys(in_use)
+        assigned: dict[ShardId, NodeId] = {}
+        uncovered: dict[ShardId, list[NodeId]] = {}
+        for shard in shards:
+            good = self._good_copies(shard, now_s)
+            if not good:
+                assigned[shard] = self.holder(shard, now_s)
+            elif free := [n for n in good if n in primaries] or [n for n in good if n in used]:
+                assigned[shard] = self.best(free)
+            else:
+                uncovered[shard] = good
+        return assigned | self._cover(uncovered)
+
+    def improve(
+        self, shards: Iterable[ShardId], in_use: Collection[NodeId], now_s: float
+    ) -> Collection[NodeId]:
+        """Return the nodes from which the client should read the shards.
+
+        The result is `in_use` itself, unless a new choice needs fewer nodes or higher-ranked ones.
+        """
+        primaries = self._primaries()
+
+        def cost(nodes: Iterable[NodeId]) -> tuple[int, list[float]]:
+            additional = sorted(-self._rank(node) for node in nodes if node not in primaries)
+            return len(additional), additional
+
+        planned = dict.fromkeys(self.assign(shards, (), now_s).values())
+        return planned | primaries if cost(planned) < cost(in_use) else in_use
+
+    def _cover(self, copies: dict[ShardId, list[NodeId]]) -> dict[ShardId, NodeId]:
+        """Assign each shard to a node that has a copy of it, using few nodes in all.
+
+        Each round picks the node with the best score and gives it all the unassigned shards that it
+        can serve. The score is the number of those shards plus a bonus for the node's rank.
+        """
+        served: dict[NodeId, dict[ShardId, None]] = {}
+        for shard, nodes in copies.items():
+            for node in nodes:
+                served.setdefault(node, {})[shard] = None
+        scores = {node: len(its) + _RANK_WEIGHT * self._rank(node) for node, its in served.items()}
+        assigned: dict[ShardId, NodeId] = {}
+        while scores:
+            chosen = max(scores, key=scores.__getitem__)
+            for shard in list(served[chosen]):
+                assigned[shard] = chosen
+                for node in copies[shard]:
+                    del served[node][shard]
+                    scores[node] -= 1.0
+                    if not served[node]:
+                        del scores[node]
+        return assigned
+
+    def _primaries(self) -> dict[NodeId, None]:
+        return dict.fromkeys(map(self._map.primary_of, self._own_shards()))
+
+    def _good_copies(self, shard: ShardId, now_s: float) -> list[NodeId]:
+        row = self._map.rows.get(shard)
+        holders = () if row is None else dict.fromkeys(row.holders)
+        return [node for node in holders if self.is_good(shard, node, now_s)]
+
+    def _rank(self, node: NodeId) -> float:
+        """Return this client's preference for a node, from 0 to 1."""
+        rank = self._ranks.get(node)
+        if rank is None:
+            # Do not use a CRC as the hash. A CRC is linear, so all clients would rank the nodes in
+            # almost the same order.
+            digest = blake2b(self._session_id + node.to_bytes(8, "big"), digest_size=8).digest()
+            rank = self._ranks[node] = int.from_bytes(digest, "big") / (1 << 64)
+        return rank

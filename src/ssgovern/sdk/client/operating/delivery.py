@@ -1,0 +1,220 @@
+"""Lists the subscribers of a topic, and waits until all of them have applied a change.
+
+Each node reports only on its own subscribers, so all live nodes are queried. Invariants: no call
+outlives its deadline. A delivery is complete only if all live nodes confirmed it within the same
+`CONFIRM_S` seconds. Otherwise a subscriber could be missed by moving from one node to another
+between their answers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from ssgovern import limits
+from ssgovern.errors import (
+    DeadlineExceededError,
+    ErrorCode,
+    Retry,
+    SsGovernError,
+    UnavailableError,
+)
+from ssgovern.model import (
+    ORIGIN,
+    LogPosition,
+    NodeId,
+    ServiceKey,
+    ShardId,
+)
+from ssgovern.sdk.client.connecting.session import ClientSession
+from ssgovern.sdk.client.operating.all_nodes import ask_nodes, known_live_nodes, split_errors
+from ssgovern.sdk.client.operating.subscribers import (
+    Delivery,
+    ServiceSubscribers,
+    Subscriber,
+    merged,
+    subscriber_from_wire,
+)
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import applied_pb2
+
+OnDelivery = Callable[[Delivery], None]
+
+CONFIRM_S = 1.0
+"""All nodes must confirm a delivery within this time of each other for it to count as complete.
+
+A node remembers a disconnected subscriber only for the close grace period. If `CONFIRM_S` were
+longer, a subscriber that moves from one node to another could be missed by both.
+"""
+ROUND_S = 0.8
+"""How long a node waits for its subscribers before it reports progress."""
+ANSWER_S = 2.0
+"""Time allowed for a node's response, on top of the time it waits for subscribers."""
+MARGIN_S = 0.3
+"""Nodes are asked to respond this long before the caller's deadline."""
+PAUSE_S = 0.1
+REJECTED_S = 1.5
+"""The minimum time to wait before reporting that a subscriber rejected a version.
+
+The subscriber may still withdraw its rejection with its next heartbeat.
+"""
+
+
+def queried_nodes(session: ClientSession) -> list[NodeId]:
+    """Return the nodes to ask about their subscribers: the single node, or all live nodes."""
+    if session.map.is_single:
+        return [session.primary_of_shard(ShardId(0))]
+    return known_live_nodes(session)
+
+
+async def subscribers_of(
+    session: ClientSession, key: ServiceKey, deadline: float, *, of_ports: bool = False
+) -> ServiceSubscribers:
+    """Return the subscribers of a topic on all nodes. Raises if no node responds."""
+    rows: list[Subscriber] = []
+    latest = [ORIGIN]
+    ports: set[str] = set()
+
+    async def read_pages(node: NodeId) -> None:
+        request = applied_pb2.SubscribersRequest(service=key_to_wire(key), of_ports=of_ports)
+        while True:
+            until = min(deadline, asyncio.get_running_loop().time() + ANSWER_S)
+            page = await session.ask(
+                node, MessageType.SUBSCRIBERS, request, applied_pb2.SubscribersResponse, until
+            )
+            rows.extend(subscriber_from_wire(row, node) for row in page.subscribers)
+            latest.append(LogPosition(page.epoch, page.revision))
+            ports.update(page.unconfirmed_ports)
+            if not page.next_after:
+                return
+            request.after = page.next_after
+
+    await session.connected(deadline)
+    answered, failed = split_errors(await ask_nodes(queried_nodes(session), read_pages))
+    for error in failed.values():
+        _raise_if_refused(error)
+    if not answered:
+        raise next(iter(failed.values()), UnavailableError("no node is known to be live"))
+    position = None if max(latest) == ORIGIN else max(latest)
+    return ServiceSubscribers(
+        key, position, merged(rows), tuple(sorted(failed)), tuple(sorted(ports))
+    )
+
+
+@dataclass(slots=True)
+class _Answers:
+    """The responses and errors of one round."""
+
+    responses: dict[NodeId, applied_pb2.AwaitAppliedResponse] = field(default_factory=dict)
+    failed: dict[NodeId, SsGovernError] = field(default_factory=dict)
+
+
+async def wait_for_delivery(
+    session: ClientSession,
+    key: ServiceKey,
+    position: LogPosition,
+    deadline: float,
+    on_progress: OnDelivery | None,
+) -> Delivery:
+    """Wait until every live subscriber has applied or rejected a position, or the deadline."""
+    loop = asyncio.get_running_loop()
+    final_s = loop.time() + REJECTED_S
+    while True:
+        began_s = loop.time()
+        wait_s = min(ROUND_S, deadline - began_s - MARGIN_S)
+        try:
+            answers, nodes = await _poll(session, key, position, max(0.0, wait_s), deadline)
+        except SsGovernError as error:
+            # The change is already committed: report an incomplete delivery instead of failing.
+            _raise_if_refused(error)
+            answers, nodes = _Answers(), []
+        ended_s = loop.time()
+        delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
+        if delivery.complete and ended_s - began_s <= CONFIRM_S:
+            return delivery
+        if delivery.rejected and not delivery.lacking_total and began_s >= final_s:
+            return delivery
+        if on_progress is not None:
+            on_progress(delivery)
+        older = answers.failed and all(map(_is_older, answers.failed.values()))
+        only_older = older and all(each.applied for each in answers.responses.values())
+        if only_older or ended_s + PAUSE_S + MARGIN_S >= deadline:
+            return delivery
+        if answers.failed or not answers.responses or delivery.rejected:
+            await asyncio.sleep(PAUSE_S)
+
+
+async def _poll(
+    session: ClientSession, key: ServiceKey, position: LogPosition, wait_s: float, deadline: float
+) -> tuple[_Answers, list[NodeId]]:
+    """Ask the nodes once how far their subscribers are; return the answers and who was asked."""
+    request = applied_pb2.AwaitAppliedRequest(
+        service=key_to_wire(key),
+        epoch=position.epoch,
+        revision=position.revision,
+        timeout_ms=min(int(wait_s * 1000.0), limits.AWAIT_APPLIED_MS_MAX),
+    )
+    until = min(deadline, asyncio.get_running_loop().time() + wait_s + ANSWER_S)
+    await session.connected(deadline)
+    nodes = queried_nodes(session)
+    kind, answer = MessageType.AWAIT_APPLIED, applied_pb2.AwaitAppliedResponse
+    outcomes = await ask_nodes(nodes, lambda node: session.ask(node, kind, request, answer, until))
+    responses, failed = split_errors(outcomes)
+    for error in failed.values():
+        _raise_if_refused(error)
+    return _Answers(responses, failed), nodes
+
+
+def _delivery(
+    key: ServiceKey, position: LogPosition, answers: _Answers, nodes_changed: bool
+) -> Delivery:
+    responses = answers.responses
+    lacking = [
+        subscriber_from_wire(row, node) for node in responses for row in responses[node].lacking
+    ]
+    silent = [
+        subscriber_from_wire(row, node) for node in responses for row in responses[node].silent
+    ]
+    rejected = [
+        subscriber_from_wire(row, node) for node in responses for row in responses[node].rejected
+    ]
+    named = {each.session_id for each in lacking}
+    return Delivery(
+        key,
+        position,
+        complete=bool(responses)
+        and not (answers.failed or nodes_changed or rejected)
+        and all(each.applied for each in responses.values()),
+        subscribers=sum(each.subscribers_total for each in responses.values()),
+        lacking=merged(lacking),
+        # Two nodes may count the same subscriber. Subtract the duplicates that can be recognised,
+        # which are those among the subscribers that the nodes list by name.
+        lacking_total=sum(each.lacking_total for each in responses.values())
+        - (len(lacking) - len(named)),
+        silent=merged(silent),
+        silent_total=sum(each.silent_total for each in responses.values()),
+        rejected=merged(rejected),
+        rejected_total=sum(each.rejected_total for each in responses.values()),
+        unconfirmed_ports=tuple(
+            sorted({name for each in responses.values() for name in each.unconfirmed_ports})
+        ),
+        unanswered=tuple(
+            sorted({*answers.failed, *(node for node in responses if responses[node].node_lacks)})
+        ),
+    )
+
+
+def _is_older(error: SsGovernError) -> bool:
+    return error.code is ErrorCode.UNSUPPORTED_TYPE
+
+
+def _raise_if_refused(error: SsGovernError) -> None:
+    """Raise `error` if it is permanent: neither a retry nor asking another node would help."""
+    if (
+        error.retry is Retry.NEVER
+        and not _is_older(error)
+        and not isinstance(error, DeadlineExceededError)
+    ):
+        raise error

@@ -1,0 +1,366 @@
+"""Registers instances and keeps them alive on behalf of clients that have no session. Not public.
+
+The HTTP API and the simulator's lease client both use this module, which knows nothing of HTTP. A
+client proves that it owns an instance by presenting the secret of a lease. The instances do not
+belong to the session that carries the requests: they are not registered again when that session is
+lost, and not removed when it closes.
+
+Every request goes to the shard's primary, which validates it. A conditional request is not retried
+after a lost response: its condition would be checked against the result of the first attempt.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol, TypeVar
+
+from google.protobuf.message import Message
+
+from ssgovern import limits
+from ssgovern.errors import InvalidArgumentError, RemoteProtocolError, SsGovernError
+from ssgovern.model import (
+    Instance,
+    LogPosition,
+    Reach,
+    ServiceKey,
+    SessionId,
+    ShardId,
+    session_id_of,
+    shard_of,
+)
+from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.subscribers import Delivery
+from ssgovern.sdk.client.registering.draining import DrainSteps, drain_instance
+from ssgovern.wire.capability import report_request
+from ssgovern.wire.codec import error_from_message, instance_from_wire, key_to_wire, reach_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
+
+M = TypeVar("M", bound=Message)
+
+OnChanged = Callable[[model_pb2.Instance, model_pb2.Instance | None], None]
+"""Receives an instance before and after an update; after a removal, the second is None."""
+RenewLocally = Callable[[ServiceKey, native_pb2.RenewRequest], native_pb2.RenewResponse | None]
+"""Renews leases in this process if it is the primary of the key's shard; otherwise returns None."""
+
+AdmitChecks = Callable[[model_pb2.Instance, str], Awaitable[None]]
+"""Validates an instance's health checks, and notes in them the address of the requesting client."""
+
+
+class PrimaryCaller(Protocol):
+    """Sends requests to shard primaries; implemented by `api.cluster_client.ClusterClient`."""
+
+    async def call(
+        self,
+        type_: int,
+        request: Message,
+        answer: type[M],
+        *,
+        repeatable: bool,
+        key: ServiceKey,
+        timeout_ms: int,
+    ) -> M:
+        """Return the response of the primary of the key's shard, following failovers."""
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseGrant:
+    """A lease on instances of one shard. Knowing the secret proves ownership.
+
+    `ttl_ms`, the lifetime without a renewal, is used only when registering.
+    """
+
+    secret: bytes = field(repr=False)
+    ttl_ms: int = limits.LEASE_TTL_MS_DEFAULT
+
+    def __post_init__(self) -> None:
+        if len(self.secret) != SESSION_SECRET_BYTES:
+            raise InvalidArgumentError(
+                f"the secret of a lease has {SESSION_SECRET_BYTES} bytes", field="lease"
+            )
+
+    @property
+    def id(self) -> SessionId:
+        """The lease's session id. Not a secret."""
+        return session_id_of(self.secret)
+
+    def to_wire(self, into: native_pb2.Lease | None = None) -> native_pb2.Lease:
+        """Return the lease in its wire form. Filling a request's field, `into`, saves a copy."""
+        wire = native_pb2.Lease() if into is None else into
+        wire.session_id, wire.session_secret, wire.ttl_ms = self.id, self.secret, self.ttl_ms
+        return wire
+
+
+class InstanceRef(NamedTuple):
+    """The instance that a request changes, who asks for it, and under which conditions."""
+
+    key: ServiceKey
+    id: str
+    lease: LeaseGrant | None = None
+    """The owner's lease, or None if an operator makes the request."""
+    revision: int = 0
+    """The revision that the instance must have, or 0 to accept any revision."""
+    must_exist: bool = False
+    """Whether the request fails if the instance is missing. Such a request is not retried."""
+
+
+class Registrar:
+    """Writes instances for lease owners and operators. Stateless; `timeout_ms` is per request.
+
+    A node that acts for a client passes `reach`, the services in which that client may register.
+    """
+
+    def __init__(
+        self,
+        primaries: PrimaryCaller,
+        *,
+        timeout_ms: int = limits.HTTP_FORWARD_MS,
+        on_changed: OnChanged | None = None,
+        renew_locally: RenewLocally | None = None,
+        admit_checks: AdmitChecks | None = None,
+        reach: Reach | None = None,
+    ) -> None:
+        self._reach = reach_to_wire(reach)
+        self._primaries = primaries
+        self._timeout_ms = timeout_ms
+        self._on_changed = on_changed
+        self._renew_locally = renew_locally
+        self._admit_checks = admit_checks
+
+    def __repr__(self) -> str:
+        return f"<Registrar over {self._primaries!r}>"
+
+    async def register(
+        self,
+        key: ServiceKey,
+        instance: model_pb2.Instance,
+        lease: LeaseGrant | None,
+        condition: native_pb2.Condition | None = None,
+        *,
+        origin: str = "",
+    ) -> native_pb2.RegisterResult:
+        """Register an instance, replacing any instance that has the same id.
+
+        The result's `before` holds the replaced instance. `lease` may be None only for a persistent
+        instance. Raises RevisionConflictError if the condition does not hold. `origin` is the
+        client's address, which the instance's checks may probe.
+        """
+        if self._admit_checks is not None and instance.checks:
+            await self._admit_checks(instance, origin)
+        # Fill the request in place, for speed. If a message is passed to a constructor, protobuf
+        # copies it by encoding and parsing it.
+        request = native_pb2.RegisterRequest(tell_before=True, reach=self._reach)
+        request.lease.SetInParent()
+        if lease is not None:
+            lease.to_wire(request.lease)
+        registration = request.registrations.add()
+        if condition is not None:
+            registration.condition.CopyFrom(condition)
+        service = registration.service
+        service.namespace, service.group, service.service = key
+        registration.instance.CopyFrom(instance)
+        response = await self._call(
+            key,
+            MessageType.REGISTER,
+            request,
+            native_pb2.RegisterResponse,
+            repeatable=condition is None,
+        )
+        _check_count(len(response.results), 1)
+        result = response.results[0]
+        if result.HasField("error"):
+            raise error_from_message(result.error)
+        return result
+
+    async def renew(self, key: ServiceKey, lease: LeaseGrant) -> int:
+        """Renew a lease and return its time to live, in milliseconds.
+
+        Return 0 if the lease has expired or has no instances left. The owner must then register
+        again.
+        """
+        [outcome] = await self.renew_all([(key, lease)])
+        if isinstance(outcome, SsGovernError):
+            raise outcome
+        return outcome
+
+    async def renew_all(
+        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]]
+    ) -> list[int | SsGovernError]:
+        """Renew leases, batched by shard; return for each the result of `renew`, or its error."""
+        outcomes: list[int | SsGovernError] = [0] * len(leases)
+
+        def record(batch: _Renewals, response: native_pb2.RenewResponse) -> None:
+            _check_count(len(response.results), len(batch.indices))
+            for index, result in zip(batch.indices, response.results, strict=True):
+                if result.HasField("error"):
+                    outcomes[index] = error_from_message(result.error)
+                elif result.known:
+                    outcomes[index] = result.ttl_ms
+
+        async def send(batch: _Renewals) -> None:
+            kind, answer = MessageType.RENEW, native_pb2.RenewResponse
+            try:
+                record(batch, await self._call(batch.key, kind, batch.request, answer))
+            except SsGovernError as error:
+                for index in batch.indices:
+                    outcomes[index] = error
+
+        remote: list[_Renewals] = []
+        # Do the local renewals before entering the task group. Inside the group, their errors would
+        # be wrapped in an exception group.
+        for batch in _batched(leases):
+            batch.request.reach.extend(self._reach)
+            local = self._renew_locally(batch.key, batch.request) if self._renew_locally else None
+            if local is None:
+                remote.append(batch)
+            else:
+                record(batch, local)
+        async with TaskGroup() as tasks:
+            for batch in remote:
+                tasks.create_task(send(batch))
+        return outcomes
+
+    async def report_check(
+        self, key: ServiceKey, instance_id: str, check_id: str, state: int, output: str = ""
+    ) -> model_pb2.Instance:
+        """Set the result of a TTL check and restart its timer; return the instance.
+
+        Raises NotFoundError for an unknown instance or check, and InvalidArgumentError for a check
+        of another kind. Reports that change only the check's output are rate-limited, so some of
+        them are not stored.
+        """
+        request = report_request(key, instance_id, check_id, state, output)
+        return await self._call(key, MessageType.CAPABILITY, request, model_pb2.Instance)
+
+    async def update(
+        self, target: InstanceRef, change: native_pb2.InstanceChange
+    ) -> native_pb2.UpdateResponse:
+        """Change an instance. Raises NotFoundError, NotOwnerError or RevisionConflictError."""
+        request = native_pb2.UpdateRequest(
+            service=key_to_wire(target.key),
+            instance_id=target.id,
+            any_owner=target.lease is None,
+            if_revision=target.revision,
+            change=change,
+            tell_before=True,
+        )
+        if target.lease is not None:
+            target.lease.to_wire(request.lease)
+        response = await self._call(
+            target.key,
+            MessageType.UPDATE,
+            request,
+            native_pb2.UpdateResponse,
+            repeatable=not (target.must_exist or target.revision),
+        )
+        if self._on_changed is not None:
+            self._on_changed(response.before, response.instance)
+        return response
+
+    async def deregister(self, target: InstanceRef) -> native_pb2.DeregisterResponse:
+        """Remove an instance, if it exists. Raises NotOwnerError or RevisionConflictError."""
+        request = native_pb2.DeregisterRequest(
+            instance_id=target.id,
+            any_owner=target.lease is None,
+            if_revision=target.revision,
+            tell_before=True,
+        )
+        if target.lease is not None:
+            target.lease.to_wire(request.lease)
+        service = request.service
+        service.namespace, service.group, service.service = target.key
+        # A deregistration is safe to retry even with `if_revision`, because revisions are never
+        # reused.
+        response = await self._call(
+            target.key,
+            MessageType.DEREGISTER,
+            request,
+            native_pb2.DeregisterResponse,
+            repeatable=not target.must_exist,
+        )
+        if response.removed and self._on_changed is not None:
+            self._on_changed(response.before, None)
+        return response
+
+    async def drain(
+        self,
+        target: InstanceRef,
+        wait: Callable[[LogPosition], Awaitable[Delivery]],
+        *,
+        deregister: bool,
+    ) -> tuple[Delivery, bool]:
+        """Drain an instance; return the delivery report, and whether the instance was removed.
+
+        The report comes from `wait`, which waits until subscribers have applied a log position, as
+        `Registry.await_applied` does.
+        """
+
+        async def remove(revision: int) -> native_pb2.DeregisterResponse:
+            return await self.deregister(target._replace(revision=revision, must_exist=False))
+
+        async def read() -> Instance | None:
+            found = await self.find(target.key, target.id)
+            return None if found is None else instance_from_wire(found)
+
+        steps = DrainSteps(lambda change: self.update(target, change), wait, remove, read)
+        delivery, removal = await drain_instance(
+            steps, as_owner=target.lease is not None, deregister=deregister
+        )
+        return delivery, removal is not None and removal.removed
+
+    async def find(self, key: ServiceKey, instance_id: str) -> model_pb2.Instance | None:
+        """Read an instance from its primary. Return None if it does not exist."""
+        request = native_pb2.GetRequest(service=key_to_wire(key))
+        found = await self._call(key, MessageType.GET, request, raw_pb2.RawGetResponse)
+        # Search the encoded instances for the id first. Decoding every instance of a large service
+        # would stall the event loop.
+        name = instance_id.encode()
+        likely = (model_pb2.Instance.FromString(each) for each in found.instances if name in each)
+        return next((each for each in likely if each.id == instance_id), None)
+
+    def _call(
+        self,
+        key: ServiceKey,
+        type_: int,
+        request: Message,
+        answer: type[M],
+        *,
+        repeatable: bool = True,
+    ) -> Awaitable[M]:
+        return self._primaries.call(
+            type_, request, answer, repeatable=repeatable, key=key, timeout_ms=self._timeout_ms
+        )
+
+
+class _Renewals(NamedTuple):
+    """A request that renews leases of one shard.
+
+    `indices` gives the position of each of these leases in the caller's list.
+    """
+
+    key: ServiceKey
+    request: native_pb2.RenewRequest
+    indices: list[int]
+
+
+def _batched(leases: Sequence[tuple[ServiceKey, LeaseGrant]]) -> list[_Renewals]:
+    batches: list[_Renewals] = []
+    filling: dict[ShardId, _Renewals] = {}
+    for index, (key, lease) in enumerate(leases):
+        shard = shard_of(*key)
+        batch = filling.get(shard)
+        if batch is None or len(batch.indices) == limits.RENEWALS_MAX:
+            batch = filling[shard] = _Renewals(key, native_pb2.RenewRequest(), [])
+            batches.append(batch)
+        batch.indices.append(index)
+        batch.request.renewals.add(
+            service=key_to_wire(key), session_id=lease.id, session_secret=lease.secret
+        )
+    return batches
+
+
+def _check_count(results: int, expected: int) -> None:
+    if results != expected:
+        raise RemoteProtocolError(f"the node returned {results} results, expected {expected}")
