@@ -23,6 +23,11 @@ MOVED = {
     "service": "server.service",
     "health": "server.health",
     "client": "sdk.client",
+    "blocking.registration": "sdk.blocking.registration",
+    "blocking.registry": "sdk.blocking.registry",
+    "blocking.subscription": "sdk.blocking.subscription",
+    "blocking.thread": "sdk.blocking.thread",
+    "blocking.wrappers": "sdk.blocking.wrappers",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

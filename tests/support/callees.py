@@ -18,10 +18,10 @@ import grpc
 import requests
 
 import ssgovern
-from ssgovern.blocking.thread import LoopThread
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.blocking.thread import LoopThread
 from support.waiting import until
 
 PATIENCE_S = 60.0

@@ -9,7 +9,6 @@ import pytest
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.blocking.subscription import EventFeed
 from ssgovern.capabilities.configuration.sdk.blocking import (
     Config,
     ConfigLayers,
@@ -17,6 +16,7 @@ from ssgovern.capabilities.configuration.sdk.blocking import (
     Configuration,
 )
 from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
+from ssgovern.sdk.blocking.subscription import EventFeed
 
 PAIRS: list[tuple[Any, Any, set[str]]] = [
     # The last element lists async members that the blocking class does not need.

@@ -6,8 +6,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from ssgovern.blocking.thread import LoopThread
-from ssgovern.blocking.wrappers import Attribute, Wrapper, closes, reads, runs, waits
 from ssgovern.capabilities.configuration.sdk.config import Config as AsyncConfig
 from ssgovern.capabilities.configuration.sdk.config import OnChange
 from ssgovern.capabilities.configuration.sdk.configuration import (
@@ -20,6 +18,8 @@ from ssgovern.capabilities.configuration.sdk.values import (
     ConfigVersion,
 )
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.blocking.thread import LoopThread
+from ssgovern.sdk.blocking.wrappers import Attribute, Wrapper, closes, reads, runs, waits
 from ssgovern.sdk.client import registry as client
 
 T = TypeVar("T")

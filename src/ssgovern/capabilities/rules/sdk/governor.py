@@ -18,7 +18,6 @@ from random import Random
 from types import MappingProxyType
 from typing import Any
 
-from ssgovern.blocking import registry as blocking
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language import roles
 from ssgovern.capabilities.rules.language.model import LaneRule
@@ -44,6 +43,7 @@ from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.runtime.threads import result_of
+from ssgovern.sdk.blocking import registry as blocking
 from ssgovern.sdk.client.capability import kept_with
 from ssgovern.sdk.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.sdk.client.registry import Registry, name_process

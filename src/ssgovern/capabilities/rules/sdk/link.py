@@ -15,8 +15,8 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextvars import Context
 from typing import Any
 
-from ssgovern.blocking import registry as blocking
 from ssgovern.errors import ClosedError
+from ssgovern.sdk.blocking import registry as blocking
 from ssgovern.sdk.client.following.cache_directory import default_cache_dir
 from ssgovern.sdk.client.registry import Registry
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
-from ssgovern.blocking.thread import LoopThread
-from ssgovern.blocking.wrappers import waits
 from ssgovern.capabilities.transactions.sdk.calls import TransactionCalls, participant_of
+from ssgovern.sdk.blocking.thread import LoopThread
+from ssgovern.sdk.blocking.wrappers import waits
 from ssgovern.sdk.client import registry as client
 
 if TYPE_CHECKING:

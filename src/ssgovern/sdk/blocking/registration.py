@@ -6,9 +6,9 @@ import contextlib
 from types import TracebackType
 from typing import Literal, Self, overload
 
-from ssgovern.blocking.wrappers import Attribute, Wrapper, reads, waits
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.sdk.blocking.wrappers import Attribute, Wrapper, reads, waits
 from ssgovern.sdk.client.operating.subscribers import Release
 from ssgovern.sdk.client.registering.registration import Registration as AsyncRegistration
 

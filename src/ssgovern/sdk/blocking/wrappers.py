@@ -16,8 +16,8 @@ from operator import attrgetter
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
-from ssgovern.blocking.thread import LoopThread
 from ssgovern.errors import ClosedError
+from ssgovern.sdk.blocking.thread import LoopThread
 
 I_co = TypeVar("I_co", covariant=True)
 I = TypeVar("I")  # noqa: E741 - the inner, asynchronous object

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import TypeVar
 
-from ssgovern.blocking.wrappers import Attribute, StreamWrapper, closes, reads, runs, waits
 from ssgovern.model import Instance
+from ssgovern.sdk.blocking.wrappers import Attribute, StreamWrapper, closes, reads, runs, waits
 from ssgovern.sdk.client.following.subscription import PrefixSubscription as AsyncPrefixSubscription
 from ssgovern.sdk.client.following.subscription import Subscription as AsyncSubscription
 from ssgovern.sdk.client.operating.event_feed import EventFeed as AsyncEventFeed

@@ -13,15 +13,15 @@ from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
 from typing import Self
 
-from ssgovern.blocking.registration import Registration
-from ssgovern.blocking.subscription import EventFeed, PrefixSubscription, Subscription
-from ssgovern.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
-from ssgovern.blocking.wrappers import makes, waits, waits_for
 from ssgovern.capabilities.configuration.sdk.blocking import BlockingConfigCalls
 from ssgovern.capabilities.transactions.sdk.blocking import BlockingTransactionCalls
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.blocking.registration import Registration
+from ssgovern.sdk.blocking.subscription import EventFeed, PrefixSubscription, Subscription
+from ssgovern.sdk.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
+from ssgovern.sdk.blocking.wrappers import makes, waits, waits_for
 from ssgovern.sdk.client import registry as client
 from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.sdk.client.values import ConnectionState

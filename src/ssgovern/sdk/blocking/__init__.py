@@ -1,0 +1,1 @@
+"""The synchronous twin of `sdk/client/`, which `ssgovern.blocking` exports."""
