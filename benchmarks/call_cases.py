@@ -21,7 +21,7 @@ from benchmarks.load import LoadError
 from benchmarks.ours import OurServer
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 
 Once = Callable[[], Awaitable[object]]
 

@@ -12,12 +12,12 @@ from random import Random
 from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallerIdentity
-from ssgovern.capabilities.rules.sdk.counts import CallCounts, CallSpan
-from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.model import Instance
+from ssgovern.sdk.calls.context import CURRENT, CallerIdentity
+from ssgovern.sdk.calls.counts import CallCounts, CallSpan
+from ssgovern.sdk.calls.guard import ServiceGuard
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.target import CallTarget
 
 CALLS = 2_000
 ROUNDS = 25

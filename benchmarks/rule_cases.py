@@ -14,9 +14,9 @@ from benchmarks.fsync import percentile
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.governor import Governor
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.calls.target import CallTarget
 
 _CLIENTS = 1_000
 _SWITCH = "{kind: switch, service: orders, rules: [{name: closed, match: {caller: web}}]}"

@@ -50,16 +50,6 @@ if TYPE_CHECKING:
     )
     from ssgovern.capabilities.rules.hooks.declared.operation import InBody, InHeader, InQuery
     from ssgovern.capabilities.rules.hooks.messages import message_context, message_headers
-    from ssgovern.capabilities.rules.sdk.context import (
-        carry,
-        current_caller,
-        current_lane,
-        current_trace_id,
-        current_xid,
-        lane,
-        time_left,
-    )
-    from ssgovern.capabilities.rules.sdk.fallbacks import fallback
     from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
     from ssgovern.capabilities.transactions.sdk.resources import Resource
     from ssgovern.capabilities.transactions.sdk.step import Step
@@ -87,6 +77,16 @@ if TYPE_CHECKING:
     )
     from ssgovern.model import Instance, ServiceKey, Status
     from ssgovern.model.health import CheckKind, CheckState, HealthCheck
+    from ssgovern.sdk.calls.context import (
+        carry,
+        current_caller,
+        current_lane,
+        current_trace_id,
+        current_xid,
+        lane,
+        time_left,
+    )
+    from ssgovern.sdk.calls.fallbacks import fallback
     from ssgovern.sdk.client.connecting.tls import Tls
     from ssgovern.sdk.client.following.balancer import Strategy
     from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
@@ -276,26 +276,26 @@ _HOMES = {
     "TransactionOutcome": "ssgovern.capabilities.transactions.sdk.values",
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
-    "carry": "ssgovern.capabilities.rules.sdk.context",
+    "carry": "ssgovern.sdk.calls.context",
     "configure_reporting": "ssgovern.capabilities.telemetry.sdk.reporter",
     "connect": "ssgovern.sdk.client.registry",
-    "current_caller": "ssgovern.capabilities.rules.sdk.context",
-    "current_lane": "ssgovern.capabilities.rules.sdk.context",
-    "current_trace_id": "ssgovern.capabilities.rules.sdk.context",
-    "current_xid": "ssgovern.capabilities.rules.sdk.context",
+    "current_caller": "ssgovern.sdk.calls.context",
+    "current_lane": "ssgovern.sdk.calls.context",
+    "current_trace_id": "ssgovern.sdk.calls.context",
+    "current_xid": "ssgovern.sdk.calls.context",
     "delete": "ssgovern.capabilities.rules.hooks.declared.api",
-    "fallback": "ssgovern.capabilities.rules.sdk.fallbacks",
+    "fallback": "ssgovern.sdk.calls.fallbacks",
     "flush_reports": "ssgovern.capabilities.telemetry.sdk.reporter",
     "get": "ssgovern.capabilities.rules.hooks.declared.api",
     "guard": "ssgovern.capabilities.rules.hooks.blocks",
     "head": "ssgovern.capabilities.rules.hooks.declared.api",
-    "lane": "ssgovern.capabilities.rules.sdk.context",
+    "lane": "ssgovern.sdk.calls.context",
     "message_context": "ssgovern.capabilities.rules.hooks.messages",
     "message_headers": "ssgovern.capabilities.rules.hooks.messages",
     "patch": "ssgovern.capabilities.rules.hooks.declared.api",
     "post": "ssgovern.capabilities.rules.hooks.declared.api",
     "put": "ssgovern.capabilities.rules.hooks.declared.api",
-    "time_left": "ssgovern.capabilities.rules.sdk.context",
+    "time_left": "ssgovern.sdk.calls.context",
 }
 """The module of each export. Exports are imported lazily, so that `--version` and `--help` start
 quickly.

@@ -18,12 +18,12 @@ from ssgovern.capabilities.rules.hooks.messages import (
     message_headers,
 )
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.context import CURRENT, opentelemetry_parent
-from ssgovern.capabilities.rules.sdk.counts import TASK_METHOD
-from ssgovern.capabilities.rules.sdk.governor import governor_of
-from ssgovern.capabilities.rules.sdk.guard import Admission
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.model import check_name
+from ssgovern.sdk.calls.context import CURRENT, opentelemetry_parent
+from ssgovern.sdk.calls.counts import TASK_METHOD
+from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.guard import Admission
 
 __all__ = ["govern"]
 

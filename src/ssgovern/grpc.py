@@ -22,8 +22,8 @@ from ssgovern.capabilities.rules.hooks.rpc.interceptors import (
     AioServerInterceptor,
     BlockingServerInterceptor,
 )
-from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, check_key
+from ssgovern.sdk.calls.governor import Governor, governor_of
 
 __all__ = ["blocking_channel", "blocking_interceptor", "channel", "interceptor"]
 

@@ -28,6 +28,7 @@ MOVED = {
     "blocking.subscription": "sdk.blocking.subscription",
     "blocking.thread": "sdk.blocking.thread",
     "blocking.wrappers": "sdk.blocking.wrappers",
+    "capabilities.rules.sdk": "sdk.calls",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -24,7 +24,7 @@ from support.ports import free_port
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 
 Send = Callable[[Trial, dict[str, str]], Awaitable[Reply]]
 _PATH = "/p.S/Get"

@@ -15,10 +15,10 @@ from collections.abc import Callable
 
 import ssgovern
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.governor import Governor
-from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
-from ssgovern.capabilities.rules.sdk.waiting import wait
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.calls.guard import Admission, ServiceGuard
+from ssgovern.sdk.calls.waiting import wait
 
 ITEM = "@orders/ssg-rules.limit.yaml"
 _TICK_S = 0.01

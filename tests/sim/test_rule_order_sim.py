@@ -18,10 +18,10 @@ import pytest
 
 import ssgovern
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.capabilities.rules.sdk.governor import Governor
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following import cache
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node

@@ -17,13 +17,13 @@ import pytest
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
-from ssgovern.capabilities.rules.sdk.context import CallerIdentity
-from ssgovern.capabilities.rules.sdk.counts import CallCounts
-from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.model import Instance
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.context import CallerIdentity
+from ssgovern.sdk.calls.counts import CallCounts
+from ssgovern.sdk.calls.guard import Admission, ServiceGuard
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.target import CallTarget
 
 WALL_S = 1_800_000_000.0
 

@@ -21,8 +21,8 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monotonic_s
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.context import CURRENT, CallContext, monotonic_s
+from ssgovern.sdk.calls.governor import governor_of
 
 HTTP = [name for name in FACES if "grpc" not in name]
 

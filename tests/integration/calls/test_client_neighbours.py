@@ -26,7 +26,7 @@ from support.callees import FACES, Scene
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.capabilities.rules.sdk.call import FAIR_ATTEMPT_S
+from ssgovern.sdk.calls.call import FAIR_ATTEMPT_S
 
 INSTRUMENTORS: dict[str, Any] = {
     "httpx": HTTPXClientInstrumentor,

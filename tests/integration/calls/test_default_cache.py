@@ -14,7 +14,7 @@ from support.waiting import wait_until
 from ssgovern import blocking
 
 _PROGRAM = """
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 print(len(governor_of().find_blocking("orders").instances))
 governor_of().close()
 """

@@ -21,7 +21,7 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 from ssgovern.sdk.client.registering.listening import listening_sockets
 
 GRAY = {"baggage": "ssg.lane=gray"}
@@ -110,7 +110,7 @@ from opentelemetry.instrumentation.flask import FlaskInstrumentor
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 from werkzeug.test import Client
 
 theirs, ours, provider = InMemorySpanExporter(), [], TracerProvider()

@@ -20,9 +20,9 @@ from support.waiting import until, wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, monotonic_s
-from ssgovern.capabilities.rules.sdk.counts import REFUSED
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.context import CURRENT, CallContext, monotonic_s
+from ssgovern.sdk.calls.counts import REFUSED
+from ssgovern.sdk.calls.governor import governor_of
 
 
 def in_use(registry: Registry) -> int:

@@ -18,8 +18,8 @@ from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.capabilities.rules.sdk import shared_limits
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls import shared_limits
 
 
 class Mounted(grpc.GenericRpcHandler):

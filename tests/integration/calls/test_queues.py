@@ -17,7 +17,7 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.blocking import Registry
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext, CallerIdentity
+from ssgovern.sdk.calls.context import CURRENT, CallContext, CallerIdentity
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 PAGE = (Path(__file__).parents[3] / "docs" / "en/guides/traffic/queues.md").read_text()

@@ -28,7 +28,7 @@ from support.transacting import XID
 from support.waiting import until, wait_until
 
 import ssgovern
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 CARRIED = {

@@ -11,7 +11,7 @@ import celery, ssgovern
 from celery import signals
 from celery.app.trace import build_tracer
 from opentelemetry.sdk.trace import TracerProvider
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 
 tracer, spans, traced = TracerProvider().get_tracer("test"), [], []
 

@@ -37,7 +37,7 @@ from ssgovern.capabilities.rules.language.matching import sticky_point
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
 from ssgovern.capabilities.rules.language.reference import decide, holds
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.context import read_caller, read_labels, split_baggage
+from ssgovern.sdk.calls.context import read_caller, read_labels, split_baggage
 
 VALUES = ["", "a", "ab", "b", "7", "12", "012", "+7", "130", "张三", "%a%", "a.b", "]]"]
 PATTERNS = ["a", "", "*", "a*", "*b", "5..12", "0..129", "张*", "%a%", "a.b", "]]"]

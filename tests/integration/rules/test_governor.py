@@ -21,10 +21,10 @@ import ssgovern
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.context import ANONYMOUS
-from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.errors import ClosedError
+from ssgovern.sdk.calls.context import ANONYMOUS
+from ssgovern.sdk.calls.governor import Governor, governor_of
+from ssgovern.sdk.calls.target import CallTarget
 
 SWITCH = "{name: off, on: true, answer: {status: 418}}"
 
@@ -242,7 +242,7 @@ def test_a_blocking_lookup_does_not_deadlock_its_own_loop(node: NodeProcess) -> 
 FORKING = """
 import os, sys, time, ssgovern
 from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 
 def call(governor):
     target = governor.target("forked") or governor.find_blocking("forked")

@@ -14,10 +14,10 @@ from support.forked import run_forked
 from support.guarded_clusters import Guarded, init, play
 from support.waiting import until
 
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.capabilities.rules.sdk.governor import Governor
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 ROUTE = "@orders/ssg-rules.route.yaml"

@@ -254,7 +254,7 @@ def test_entry_points_report_without_importing_the_reporter(shop: Reported) -> N
     for name, code in _ENTRY_POINTS.items():
         program = f"""
 import sys, ssgovern
-from ssgovern.capabilities.rules.sdk.governor import governor_of
+from ssgovern.sdk.calls.governor import governor_of
 governor_of().identify("uses-{name}")
 {code}
 sys.stdin.read()

@@ -14,8 +14,8 @@ from typing import Any
 from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import labels_of
-from ssgovern.capabilities.rules.sdk.plans import labels_read_by_callee
 from ssgovern.model import Instance
+from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.client.following.balancer import lacks_only_health
 
 

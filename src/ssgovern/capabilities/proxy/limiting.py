@@ -16,10 +16,10 @@ import grpc
 
 from ssgovern.capabilities.proxy.compiling.model import SharedLimit
 from ssgovern.capabilities.proxy.xds.encoding import message_class
-from ssgovern.capabilities.rules.sdk.limiting import Ticket
-from ssgovern.capabilities.rules.sdk.plans import counter_of
-from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.plans import counter_of
+from ssgovern.sdk.calls.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.sdk.client.base import RegistryBase
 
 _PACKAGE = "envoy.service.ratelimit.v3"

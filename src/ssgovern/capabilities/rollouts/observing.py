@@ -16,7 +16,6 @@ from ssgovern.capabilities.rollouts.model import ALL, Rollout
 from ssgovern.capabilities.rollouts.reading import Counted, CountReader
 from ssgovern.capabilities.rollouts.steering import takes_part
 from ssgovern.capabilities.rollouts.tally import Calls, CallSum
-from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.evidence import AlarmDoubt, doubt_about
 from ssgovern.capabilities.telemetry.alarms.items import read_record
@@ -35,6 +34,7 @@ from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
 from ssgovern.server.api.cluster_client import ClusterClient
 
 T = TypeVar("T")

@@ -13,8 +13,8 @@ from ssgovern.capabilities.rules.language.fields import declared_fields, kind_of
 from ssgovern.capabilities.rules.language.reference import RuleDecision, decide
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.language.values import Field
-from ssgovern.capabilities.rules.sdk.outside import NO_RETRY, for_outside, has_own
 from ssgovern.model.instance import Instance
+from ssgovern.sdk.calls.outside import NO_RETRY, for_outside, has_own
 
 _WORDED = """
     to split sticky otherwise mirror.to mirror.share fault.share fault.delay fault.answer timeout

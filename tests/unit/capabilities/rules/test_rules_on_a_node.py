@@ -23,14 +23,14 @@ from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.capabilities.rules.sdk import following
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.capabilities.rules.sdk.governor import Governor
-from ssgovern.capabilities.rules.sdk.pairing import HOLD_S
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls import following
+from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.calls.pairing import HOLD_S
+from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.server.service import push
 from ssgovern.sim.world.runtime import SimRuntime

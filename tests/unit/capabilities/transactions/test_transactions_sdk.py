@@ -16,10 +16,10 @@ from support.waiting import now, until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
-from ssgovern.capabilities.rules.sdk.context import CURRENT, CallContext
-from ssgovern.capabilities.rules.sdk.counts import CallSpan
 from ssgovern.capabilities.telemetry.sdk.messages import add_span
 from ssgovern.capabilities.transactions.ids import shard_of_id
+from ssgovern.sdk.calls.context import CURRENT, CallContext
+from ssgovern.sdk.calls.counts import CallSpan
 from ssgovern.wire.pb import transactions_pb2 as pb
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReport
 

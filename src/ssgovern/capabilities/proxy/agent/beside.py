@@ -21,8 +21,8 @@ from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.envoy.trust import write_trust
 from ssgovern.capabilities.rules.enforcers.reports import reported_by
 from ssgovern.capabilities.rules.language import roles
-from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
 
 __all__ = ["InboundPort", "ServedPlace", "SidecarPlan", "SidecarPorts", "agent_for"]

@@ -16,12 +16,12 @@ from typing import Literal, NamedTuple
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.proxy.agent.hosts import HostNames, UnresolvedNames
 from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.capabilities.rules.sdk.follower import RESUBSCRIBE_S
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.capabilities.rules.sdk.pairing import RulePairing
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.sdk.calls.follower import RESUBSCRIBE_S
+from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.calls.pairing import RulePairing
 from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch

@@ -28,9 +28,9 @@ from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.xds.resources import Json, ResourceKey, Resources, keyed
 from ssgovern.capabilities.proxy.xds.server import AdsServer
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
-from ssgovern.capabilities.rules.sdk.warnings import standing_in
 from ssgovern.model import Instance
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.calls.warnings import standing_in
 
 PATIENCE_S = 5.0
 _BATCH_S = 0.5

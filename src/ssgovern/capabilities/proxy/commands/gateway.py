@@ -25,7 +25,6 @@ from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.envoy.trust import write_trust
 from ssgovern.capabilities.rules.enforcers.reports import reported_by
 from ssgovern.capabilities.rules.language.items import check_service
-from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.run.lifetime import StopSignals, announcer, first
@@ -33,6 +32,7 @@ from ssgovern.errors import ConfigError, PermissionDeniedError, SsGovernError
 from ssgovern.model import ServiceKey, check_key
 from ssgovern.model.hosts import network_in
 from ssgovern.runtime.container import describe_probe
+from ssgovern.sdk.calls.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
 
 _TLS_PORT = 8443

@@ -51,9 +51,9 @@ from ssgovern.capabilities.proxy.compiling.routes import EnvoyRoutes, RouteList,
 from ssgovern.capabilities.rules.enforcers.reports import gaps_of
 from ssgovern.capabilities.rules.language.model import Rule, RuleSet
 from ssgovern.capabilities.rules.limits import RULE_DOCUMENT_BYTES_MAX
-from ssgovern.capabilities.rules.sdk.context import CallerIdentity, write_labels
-from ssgovern.capabilities.rules.sdk.plans import labels_read_by_callee
 from ssgovern.model import Instance
+from ssgovern.sdk.calls.context import CallerIdentity, write_labels
+from ssgovern.sdk.calls.plans import labels_read_by_callee
 
 __all__ = ["RETRIED_BODY_BYTES_MAX", "TABLE", "RuleCompiler", "grpc_listener"]
 

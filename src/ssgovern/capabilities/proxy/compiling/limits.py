@@ -33,7 +33,7 @@ from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
 from ssgovern.capabilities.rules.enforcers.envoy import ENVOY_STATUSES
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate, Rule
 from ssgovern.capabilities.rules.limits import LIMIT_KEYS_MAX
-from ssgovern.capabilities.rules.sdk.warnings import lacking_key
+from ssgovern.sdk.calls.warnings import lacking_key
 
 Stage = Literal["keyed", "plain", "shared"]
 STAGES: tuple[Stage, ...] = ("keyed", "plain", "shared")

@@ -31,9 +31,9 @@ from ssgovern.capabilities.proxy.compiling.facts import Facts
 from ssgovern.capabilities.proxy.compiling.model import Resource, digest, duration, extension
 from ssgovern.capabilities.rules.language import model
 from ssgovern.capabilities.rules.language.matching import compile_patterns, split_negated
-from ssgovern.capabilities.rules.sdk.breaking import statuses_of
-from ssgovern.capabilities.rules.sdk.context import XID_HEADERS
-from ssgovern.capabilities.rules.sdk.plans import DEFAULT_CALL, DEFAULT_EJECTION
+from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.calls.context import XID_HEADERS
+from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION
 
 _R = TypeVar("_R", bound=model.Rule)
 

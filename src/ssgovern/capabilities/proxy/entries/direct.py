@@ -15,7 +15,7 @@ from ssgovern.capabilities.proxy.compiling.model import DISABLED, CompiledServic
 from ssgovern.capabilities.proxy.entries.admitting import SCRIPT
 from ssgovern.capabilities.rules.language import entries as meaning
 from ssgovern.capabilities.rules.language.model import EntryRule
-from ssgovern.capabilities.rules.sdk.context import XID_HEADERS
+from ssgovern.sdk.calls.context import XID_HEADERS
 
 ROUTES_MAX = 128
 """In one table. Envoy tries routes one by one, so more would slow down all later entries."""

@@ -12,8 +12,8 @@ from dataclasses import replace
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, Resource, digest, extension
 from ssgovern.capabilities.rules.language.model import NO_RULES, EntryRule
-from ssgovern.capabilities.rules.sdk.plans import DEFAULT_CALL
 from ssgovern.model import Instance
+from ssgovern.sdk.calls.plans import DEFAULT_CALL
 
 NOWHERE = {"cluster": "ssg-closed"}
 """Envoy answers 503 for a cluster that does not exist. It would skip CORS for a fixed answer."""

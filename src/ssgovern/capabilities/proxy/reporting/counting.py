@@ -15,7 +15,10 @@ from typing import NamedTuple, TypeVar
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, Series, digest
 from ssgovern.capabilities.proxy.reporting.statistics import Abandoned, Hosts, Responses, cell_of
 from ssgovern.capabilities.rules.limits import ROUTE_CHARS_MAX
-from ssgovern.capabilities.rules.sdk.counts import (
+from ssgovern.model import Instance, instance_id
+from ssgovern.model.hosts import folded
+from ssgovern.model.instance import version_of
+from ssgovern.sdk.calls.counts import (
     ABANDONED,
     ATTEMPT_SERIES_MAX,
     CALLEE_SIDE,
@@ -26,10 +29,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     AttemptKey,
     SeriesKey,
 )
-from ssgovern.capabilities.rules.sdk.state import CalledInstance
-from ssgovern.model import Instance, instance_id
-from ssgovern.model.hosts import folded
-from ssgovern.model.instance import version_of
+from ssgovern.sdk.calls.state import CalledInstance
 
 _K = TypeVar("_K")
 _FAILED, _GOOD = 5, 2

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 
 from ssgovern.capabilities.rules.checking.warnings import labels_text
 from ssgovern.capabilities.rules.language.model import ALWAYS, BreakerRule, Labels, RuleSet
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.plans import Destination
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.routing import LaneMap
 from ssgovern.model import Instance
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.plans import Destination
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.routing import LaneMap
 
 
 def unprotected(

@@ -38,9 +38,9 @@ from ssgovern.capabilities.rules.hooks.facts import joined
 from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
 from ssgovern.capabilities.rules.hooks.proxies import warn_of_proxy
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
 """The errors after which aiohttp would retry a request by itself, bypassing our retry budget."""

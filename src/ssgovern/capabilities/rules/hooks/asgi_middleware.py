@@ -16,15 +16,15 @@ from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.hooks.routes import asgi_route
 from ssgovern.capabilities.rules.hooks.serving import ServedService
-from ssgovern.capabilities.rules.sdk.context import (
+from ssgovern.sdk.calls.context import (
     CARRIED_RAW,
     CURRENT,
     note_raised,
 )
-from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
-from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.waiting import wait
+from ssgovern.sdk.calls.guard import Admission, ServiceGuard
+from ssgovern.sdk.calls.limited_request import GovernedFacts
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.waiting import wait
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]

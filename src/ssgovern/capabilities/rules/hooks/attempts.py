@@ -25,16 +25,16 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     Response,
 )
 from ssgovern.capabilities.rules.hooks.inherited_deadline import send_within, send_within_blocking
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.fallbacks import fallback_named
-from ssgovern.capabilities.rules.sdk.governor import governor_of
-from ssgovern.capabilities.rules.sdk.names import services_by_host
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.unknown import GATEWAY_STATUSES
-from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.fallbacks import fallback_named
+from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.names import services_by_host
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.unknown import GATEWAY_STATUSES
+from ssgovern.sdk.calls.waiting import wait, wait_blocking
 
 MIRROR_TASKS_MAX = 100
 """The most mirrored requests in flight per client.

@@ -17,13 +17,13 @@ from typing import Any, TypeAlias, TypeVar, cast
 
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts
-from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
-from ssgovern.capabilities.rules.sdk.fallbacks import fallback_named
-from ssgovern.capabilities.rules.sdk.governor import governor_of
-from ssgovern.capabilities.rules.sdk.names import BLOCK, parse_name
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 from ssgovern.model import check_name
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.fallbacks import fallback_named
+from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.names import BLOCK, parse_name
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.waiting import wait, wait_blocking
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 Failures: TypeAlias = type[Exception] | tuple[type[Exception], ...]

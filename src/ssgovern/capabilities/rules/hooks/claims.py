@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from ssgovern.capabilities.rules.sdk.context import split_baggage
+from ssgovern.sdk.calls.context import split_baggage
 
 _logger = logging.getLogger("ssgovern.calls")
 

@@ -14,10 +14,10 @@ from ssgovern.capabilities.rules.language.model import CannedAnswer
 
 if TYPE_CHECKING:
     from ssgovern import blocking
-    from ssgovern.capabilities.rules.sdk.balancing import Upstream
-    from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
-    from ssgovern.capabilities.rules.sdk.target import CallTarget
     from ssgovern.errors import SsGovernError
+    from ssgovern.sdk.calls.balancing import Upstream
+    from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+    from ssgovern.sdk.calls.target import CallTarget
     from ssgovern.sdk.client.registry import Registry
 
 AnyRegistry: TypeAlias = "Registry | blocking.Registry"

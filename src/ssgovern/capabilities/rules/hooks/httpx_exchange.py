@@ -24,9 +24,9 @@ from ssgovern.capabilities.rules.hooks.facts import raw_header
 from ssgovern.capabilities.rules.hooks.httpx_transports import HttpxTransports
 from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePool
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 
 ROUTE = "ssgovern.route"
 """The key of the request extension in which a caller gives the path's template."""

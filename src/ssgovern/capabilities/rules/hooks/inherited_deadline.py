@@ -18,8 +18,8 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     Exchange,
     Response,
 )
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
 from ssgovern.errors import DeadlineExceededError
+from ssgovern.sdk.calls.call import GovernedCall
 
 SENDING_THREADS_MAX = 64
 """The most attempts that run in threads of their own. Further ones end at the deadline anyway."""

@@ -11,15 +11,15 @@ from contextlib import contextmanager
 from random import SystemRandom
 from typing import Any, TypeAlias
 
-from ssgovern.capabilities.rules.sdk.context import (
+from ssgovern.model import check_name
+from ssgovern.sdk.calls.context import (
     CURRENT,
     CallContext,
     CallerIdentity,
     join_baggage,
     opentelemetry_parent,
 )
-from ssgovern.capabilities.rules.sdk.governor import governor_of
-from ssgovern.model import check_name
+from ssgovern.sdk.calls.governor import governor_of
 
 MessageHeaders: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
 

@@ -19,8 +19,8 @@ from contextvars import Context
 from typing import Any, Generic, TypeVar
 
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.target import CallTarget
 
 Pool = TypeVar("Pool")
 

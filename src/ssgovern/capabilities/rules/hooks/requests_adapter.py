@@ -38,9 +38,9 @@ from ssgovern.capabilities.rules.hooks.requests_pools import (
     make_aimable,
 )
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 
 _LEAST_S = 0.001
 """The shortest time-out that is passed to urllib3, which rejects a time-out of zero."""

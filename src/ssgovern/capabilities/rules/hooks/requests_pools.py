@@ -17,7 +17,7 @@ import urllib3
 from requests.adapters import DEFAULT_POOLSIZE, HTTPAdapter
 
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
+from ssgovern.sdk.calls.balancing import Upstream
 
 
 class Aim(NamedTuple):

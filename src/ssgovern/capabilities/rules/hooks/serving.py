@@ -11,9 +11,9 @@ from typing import Any, TypedDict, cast
 from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
 from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
-from ssgovern.capabilities.rules.sdk.governor import Governor, governor_of, is_offline
-from ssgovern.capabilities.rules.sdk.state import ServedPlace
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.calls.governor import Governor, governor_of, is_offline
+from ssgovern.sdk.calls.state import ServedPlace
 from ssgovern.sdk.client.connecting.credentials import TokenSource
 from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.sdk.client.registering.listening import listening_sockets

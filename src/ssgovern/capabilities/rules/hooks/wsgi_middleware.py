@@ -17,10 +17,10 @@ from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
 from ssgovern.capabilities.rules.hooks.facts import LazyFacts, header_text
 from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.capabilities.rules.hooks.routes import wsgi_route
-from ssgovern.capabilities.rules.sdk.context import CARRIED, CURRENT, opentelemetry_parent
-from ssgovern.capabilities.rules.sdk.guard import Admission, ServiceGuard
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.waiting import wait_blocking
+from ssgovern.sdk.calls.context import CARRIED, CURRENT, opentelemetry_parent
+from ssgovern.sdk.calls.guard import Admission, ServiceGuard
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.waiting import wait_blocking
 
 
 def _variable(header: str) -> str:

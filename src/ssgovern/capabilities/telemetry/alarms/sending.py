@@ -20,7 +20,6 @@ from pathlib import Path
 from urllib.error import URLError
 from urllib.parse import urlsplit
 
-from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import messages
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
@@ -35,6 +34,7 @@ from ssgovern.capabilities.telemetry.alarms.receivers import (
 from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime.file_reader import FileReader
+from ssgovern.sdk.calls.retry_after import retry_after_s
 
 _ANSWER_BYTES_MAX = 4 << 10
 _WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")

@@ -13,7 +13,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 
-from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallTotal, CallView, TelemetryLoss
 from ssgovern.capabilities.telemetry.ingest.batch import (
@@ -28,6 +27,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 )
 from ssgovern.capabilities.telemetry.rooms import SharedRoom
 from ssgovern.capabilities.telemetry.store.database import QueryScope, regex_of
+from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
 
 _LOWEST, _HIGHEST = -10, 6
 BOUNDS_S = tuple(2.0**power for power in range(_LOWEST, _HIGHEST + 1))

@@ -12,13 +12,13 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import CallView, Sign
 from ssgovern.capabilities.telemetry.ingest.metric_points import SentPoint
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
+from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
 
 INTERVAL_S = 10
 CELL_MIN, CELL_MAX = -320, 272

@@ -14,10 +14,10 @@ from urllib.parse import urlsplit
 from opentelemetry.proto.common.v1.common_pb2 import KeyValue
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from ssgovern.capabilities.rules.sdk.counts import NOT_MODIFIED, STATUS_CLASSES
 from ssgovern.capabilities.telemetry.ingest.attributes import texts_of
 from ssgovern.capabilities.telemetry.ingest.batch import service_name, short
 from ssgovern.model import instance_id
+from ssgovern.sdk.calls.counts import NOT_MODIFIED, STATUS_CLASSES
 from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
 
 SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5

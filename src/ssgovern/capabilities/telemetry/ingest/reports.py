@@ -11,7 +11,6 @@ from collections.abc import Iterable
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
-from ssgovern.capabilities.rules.sdk import counts
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView, Sign
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
@@ -39,6 +38,7 @@ from ssgovern.capabilities.telemetry.ingest.logs import LogFields, add_log
 from ssgovern.capabilities.telemetry.ingest.samples import add_sample
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import check_name
+from ssgovern.sdk.calls import counts
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import struct
 from math import floor, log2
 
-from ssgovern.capabilities.rules.sdk.counts import CELLS_PER_DOUBLING
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.ingest.batch import DURATION_US_MAX, INTERVAL_S, CallHistogram
 from ssgovern.capabilities.telemetry.ingest.conventions import (
@@ -20,6 +19,7 @@ from ssgovern.capabilities.telemetry.ingest.conventions import (
 )
 from ssgovern.capabilities.telemetry.ingest.span_table import SPAN_NUMBERS
 from ssgovern.compiled import twin
+from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
 from ssgovern.wire.codec import decode
 from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView

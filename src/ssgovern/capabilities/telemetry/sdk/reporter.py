@@ -17,7 +17,6 @@ import threading
 import time
 from random import Random
 
-from ssgovern.capabilities.rules.sdk.link import RegistryLink
 from ssgovern.capabilities.telemetry.sdk.logs import LogFilter, LogTap
 from ssgovern.capabilities.telemetry.sdk.process import ProcessSampler
 from ssgovern.capabilities.telemetry.sdk.settings import (
@@ -28,6 +27,7 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
 )
 from ssgovern.capabilities.telemetry.sdk.source import ReportedGovernor, ReportSource
 from ssgovern.runtime.threads import NativeThread, wait_for
+from ssgovern.sdk.calls.link import RegistryLink
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.registry import Registry
 

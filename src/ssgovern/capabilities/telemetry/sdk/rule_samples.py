@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from ssgovern.capabilities.rules.sdk.counts import (
+from ssgovern.capabilities.telemetry.sdk.messages import Measurement
+from ssgovern.sdk.calls.counts import (
     CALLEE_SIDE,
     CELLS_PER_DOUBLING,
     REFUSED,
@@ -13,8 +14,7 @@ from ssgovern.capabilities.rules.sdk.counts import (
     SWITCHED,
     CallSeries,
 )
-from ssgovern.capabilities.rules.sdk.state import GovernorState
-from ssgovern.capabilities.telemetry.sdk.messages import Measurement
+from ssgovern.sdk.calls.state import GovernorState
 
 ZEROS_S = 60.0
 """How long a series that has fallen to zero is still reported, so that alarms see it recover."""

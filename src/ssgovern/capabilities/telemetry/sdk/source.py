@@ -14,16 +14,6 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
-from ssgovern.capabilities.rules.sdk.context import CallerIdentity
-from ssgovern.capabilities.rules.sdk.counts import (
-    CALLEE_SIDE,
-    OTHER,
-    CallCounts,
-    CallSeries,
-    CallSpan,
-)
-from ssgovern.capabilities.rules.sdk.link import RegistryLink
-from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace
 from ssgovern.capabilities.telemetry.sdk import limits
 from ssgovern.capabilities.telemetry.sdk.abandoned import AbandonedCalls
 from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
@@ -43,6 +33,16 @@ from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
 from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings
 from ssgovern.model import instance_id
+from ssgovern.sdk.calls.context import CallerIdentity
+from ssgovern.sdk.calls.counts import (
+    CALLEE_SIDE,
+    OTHER,
+    CallCounts,
+    CallSeries,
+    CallSpan,
+)
+from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.calls.state import GovernorState, ServedPlace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.pb.telemetry_pb2 import ReportedRule
 

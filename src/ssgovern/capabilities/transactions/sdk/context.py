@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from copy import copy
 
-from ssgovern.capabilities.rules.sdk.context import (
+from ssgovern.sdk.calls.context import (
     CURRENT,
     PROCESS_IDENTITY,
     CallContext,
     opentelemetry_parent,
 )
-from ssgovern.capabilities.rules.sdk.context import CallOutcome as CallOutcome
-from ssgovern.capabilities.rules.sdk.own_lanes import own_lanes, wait_for_lane_rules
+from ssgovern.sdk.calls.context import CallOutcome as CallOutcome
+from ssgovern.sdk.calls.own_lanes import own_lanes, wait_for_lane_rules
 from ssgovern.sdk.client.capability import CapabilityClient
 
 

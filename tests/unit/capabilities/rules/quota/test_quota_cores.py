@@ -19,7 +19,7 @@ from ssgovern.capabilities.rules.quota.counters import CounterTable
 from ssgovern.capabilities.rules.quota.estimates import CounterEstimates
 from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
-from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
+from ssgovern.sdk.calls.limiting import RateLimiter
 
 RECOVERY_S = limits.QUOTA_RECOVERY_MS / 1000
 HALF = WHOLE // 2

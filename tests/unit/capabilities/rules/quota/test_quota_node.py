@@ -19,11 +19,11 @@ from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.metrics import families
 from ssgovern.capabilities.rules.quota.service import QuotaService
-from ssgovern.capabilities.rules.sdk import shared_limits
-from ssgovern.capabilities.rules.sdk.limiting import Ticket
-from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls import shared_limits
+from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.native import capabilities
 from ssgovern.wire.codec import key_to_wire

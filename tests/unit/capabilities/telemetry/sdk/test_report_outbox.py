@@ -17,13 +17,6 @@ from support.call_cores import Ruled
 from support.ports import free_port
 
 from ssgovern.capabilities.rules import limits as rule_limits
-from ssgovern.capabilities.rules.sdk.counts import (
-    CALLEE_SIDE,
-    CALLER_SIDE,
-    REFUSED,
-    CallSeries,
-    CallSpan,
-)
 from ssgovern.capabilities.telemetry.sdk import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
@@ -31,6 +24,13 @@ from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
 from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement, kind_of
 from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
 from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
+from ssgovern.sdk.calls.counts import (
+    CALLEE_SIDE,
+    CALLER_SIDE,
+    REFUSED,
+    CallSeries,
+    CallSpan,
+)
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 SENDER = {"namespace": "default", "service": "web"}

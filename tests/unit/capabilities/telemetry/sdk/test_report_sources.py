@@ -18,10 +18,6 @@ from opentelemetry import trace
 from support.call_cores import Ruled
 
 from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
-from ssgovern.capabilities.rules.sdk.context import CURRENT
-from ssgovern.capabilities.rules.sdk.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
-from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX
-from ssgovern.capabilities.rules.sdk.state import GovernorState, OpenBreaker
 from ssgovern.capabilities.telemetry.sdk.logs import LogTap
 from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
 from ssgovern.capabilities.telemetry.sdk.messages import Measurement
@@ -34,6 +30,10 @@ from ssgovern.capabilities.telemetry.sdk.settings import (
     read_settings,
 )
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.calls.context import CURRENT
+from ssgovern.sdk.calls.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
+from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX
+from ssgovern.sdk.calls.state import GovernorState, OpenBreaker
 from ssgovern.server.node.config.load import _CLIENT_VARIABLES
 
 NAMES = [each.name for each in fields(ReportSettings)]

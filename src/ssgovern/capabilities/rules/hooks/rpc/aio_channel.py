@@ -28,10 +28,10 @@ from ssgovern.capabilities.rules.hooks.rpc.exchange import (
     Shape,
 )
 from ssgovern.capabilities.rules.hooks.rpc.statuses import status_of
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.governor import governor_of
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.governor import governor_of
 
 _State = grpc.ChannelConnectivity
 

@@ -32,8 +32,8 @@ from ssgovern.capabilities.rules.hooks.rpc.exchange import (
     Shape,
 )
 from ssgovern.capabilities.rules.hooks.rpc.statuses import status_of
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import GovernedCall
 
 _IDLE, _CONNECTING, _READY = 0, 1, 2
 """The states of gRPC's core."""

@@ -20,9 +20,9 @@ from ssgovern.capabilities.rules.hooks.facts import joined
 from ssgovern.capabilities.rules.hooks.pools import InstancePool, InstancePools
 from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.call import AttemptError, GovernedCall
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 
 Shape: TypeAlias = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
 ChannelOptions: TypeAlias = Sequence[tuple[str, Any]]

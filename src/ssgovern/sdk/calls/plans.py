@@ -28,11 +28,11 @@ from ssgovern.capabilities.rules.language.matching import (
     sticky_point,
 )
 from ssgovern.capabilities.rules.language.request import RequestFacts
-from ssgovern.capabilities.rules.sdk.breaking import statuses_of
-from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, Limiter, RateLimiter
-from ssgovern.capabilities.rules.sdk.outside import NO_RETRY
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
+from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.calls.limiting import Bulkhead, Limiter, RateLimiter
+from ssgovern.sdk.calls.outside import NO_RETRY
+from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
+from ssgovern.sdk.calls.runtime import GovernorRuntime
 
 DEFAULT_CALL = model.CallRule(document="default", name="call")
 DEFAULT_OUTSIDE_CALL = model.CallRule(document="default", name="call", retry=NO_RETRY)

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from random import Random
 from threading import RLock
 
-from ssgovern.capabilities.rules.sdk.context import ANONYMOUS, CallerIdentity
-from ssgovern.capabilities.rules.sdk.counts import CallCounts
+from ssgovern.sdk.calls.context import ANONYMOUS, CallerIdentity
+from ssgovern.sdk.calls.counts import CallCounts
 
 
 @dataclass(slots=True, kw_only=True)

@@ -10,10 +10,10 @@ import pytest
 from support.call_cores import Ruled, instance
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.sdk import counts
-from ssgovern.capabilities.rules.sdk.context import CURRENT
-from ssgovern.capabilities.rules.sdk.counts import CallSpan
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SwitchedOffError
+from ssgovern.sdk.calls import counts
+from ssgovern.sdk.calls.context import CURRENT
+from ssgovern.sdk.calls.counts import CallSpan
 
 NO_EJECTION = "{never-more-than: 0%}"
 

@@ -17,12 +17,12 @@ import pytest
 from support.call_cores import Ruled, plant
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.sdk.guard import Admission
-from ssgovern.capabilities.rules.sdk.limited_request import LimitedRequest
-from ssgovern.capabilities.rules.sdk.limiting import Bulkhead, RateLimiter
-from ssgovern.capabilities.rules.sdk.probing import LoopLag
-from ssgovern.capabilities.rules.sdk.waiting import wait, wait_blocking
 from ssgovern.errors import CallLimitedError
+from ssgovern.sdk.calls.guard import Admission
+from ssgovern.sdk.calls.limited_request import LimitedRequest
+from ssgovern.sdk.calls.limiting import Bulkhead, RateLimiter
+from ssgovern.sdk.calls.probing import LoopLag
+from ssgovern.sdk.calls.waiting import wait, wait_blocking
 
 SEEDS = 15
 RATES = (

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from math import inf
 
 from ssgovern.capabilities.rules.language.model import NO_RULES, CannedAnswer, RuleSet
-from ssgovern.capabilities.rules.sdk.context import (
+from ssgovern.sdk.calls.context import (
     NO_LABELS,
     CallContext,
     CallerIdentity,
@@ -17,7 +17,7 @@ from ssgovern.capabilities.rules.sdk.context import (
     read_caller,
     read_labels,
 )
-from ssgovern.capabilities.rules.sdk.counts import (
+from ssgovern.sdk.calls.counts import (
     ABANDONED,
     CALLEE_SIDE,
     OTHER,
@@ -27,9 +27,9 @@ from ssgovern.capabilities.rules.sdk.counts import (
     SeriesKey,
     template_of,
 )
-from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts, LimitedRequest
-from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
-from ssgovern.capabilities.rules.sdk.plans import (
+from ssgovern.sdk.calls.limited_request import GovernedFacts, LimitedRequest
+from ssgovern.sdk.calls.limiting import RateLimiter, Ticket
+from ssgovern.sdk.calls.plans import (
     EntrancePlan,
     LimitPlan,
     SharedLimiters,
@@ -37,9 +37,9 @@ from ssgovern.capabilities.rules.sdk.plans import (
     plan_entrances,
     plan_limits,
 )
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.spans import RELATED, span_of_call
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.spans import RELATED, span_of_call
 
 _TOO_LATE = CannedAnswer(status=504)
 

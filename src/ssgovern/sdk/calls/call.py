@@ -17,17 +17,18 @@ from typing import Literal, Protocol
 
 from ssgovern.capabilities.rules.language.matching import Predicate, always
 from ssgovern.capabilities.rules.language.model import ConnectionPolicy
-from ssgovern.capabilities.rules.sdk import context as contexts
-from ssgovern.capabilities.rules.sdk.balancing import REFUSAL_MEMORY, Upstream, ZonedPool
-from ssgovern.capabilities.rules.sdk.breaking import (
+from ssgovern.model.instance import version_of
+from ssgovern.sdk.calls import context as contexts
+from ssgovern.sdk.calls.balancing import REFUSAL_MEMORY, Upstream, ZonedPool
+from ssgovern.sdk.calls.breaking import (
     NO_PERMIT,
     PROBE_PATIENCE_S,
     BreakerGroup,
     Circuit,
     SlidingCount,
 )
-from ssgovern.capabilities.rules.sdk.context import CURRENT, TraceParent
-from ssgovern.capabilities.rules.sdk.counts import (
+from ssgovern.sdk.calls.context import CURRENT, TraceParent
+from ssgovern.sdk.calls.counts import (
     ABANDONED,
     CALLER_SIDE,
     CLOSED_STATUS,
@@ -39,10 +40,10 @@ from ssgovern.capabilities.rules.sdk.counts import (
     SeriesKey,
     template_of,
 )
-from ssgovern.capabilities.rules.sdk.limited_request import GovernedFacts, LimitedRequest
-from ssgovern.capabilities.rules.sdk.limiting import Ticket
-from ssgovern.capabilities.rules.sdk.names import NameForm
-from ssgovern.capabilities.rules.sdk.plans import (
+from ssgovern.sdk.calls.limited_request import GovernedFacts, LimitedRequest
+from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.names import NameForm
+from ssgovern.sdk.calls.plans import (
     ANYWHERE,
     CallPlan,
     Destination,
@@ -51,12 +52,11 @@ from ssgovern.capabilities.rules.sdk.plans import (
     RoutePlan,
     lane_entered,
 )
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
-from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
-from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.spans import RELATED_CALLS_MAX, span_of_call
-from ssgovern.model.instance import version_of
+from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
+from ssgovern.sdk.calls.retry_after import retry_after_s
+from ssgovern.sdk.calls.routing import LaneMap, Selection
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX, span_of_call
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
 """The ways in which an attempt can fail without a response.

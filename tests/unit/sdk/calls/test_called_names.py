@@ -7,11 +7,11 @@ from support.call_cores import WALL_S, Ruled, text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
-from ssgovern.capabilities.rules.sdk.names import parse_name, services_by_host
-from ssgovern.capabilities.rules.sdk.target import CallTarget
-from ssgovern.capabilities.rules.sdk.unknown import unknown_text
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.calls.names import parse_name, services_by_host
+from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.calls.unknown import unknown_text
 
 HOST = "api.pay.example"
 

@@ -10,9 +10,9 @@ import asyncio
 import contextlib
 import threading
 
-from ssgovern.capabilities.rules.sdk.limited_request import LimitedRequest
-from ssgovern.capabilities.rules.sdk.limiting import Ticket
 from ssgovern.runtime.threads import wait_for
+from ssgovern.sdk.calls.limited_request import LimitedRequest
+from ssgovern.sdk.calls.limiting import Ticket
 
 
 async def wait(request: LimitedRequest) -> None:

@@ -10,9 +10,9 @@ import threading
 from ssl import SSLContext
 from urllib.parse import quote
 
-from ssgovern.capabilities.rules.sdk.balancing import Upstream
-from ssgovern.capabilities.rules.sdk.breaking import Circuit
-from ssgovern.capabilities.rules.sdk.target import CallTarget
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.breaking import Circuit
+from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
 
 PROBE_TIMEOUT_S = 2.0

@@ -20,22 +20,22 @@ from weakref import WeakValueDictionary
 
 from ssgovern.capabilities.rules.language.matching import Predicate
 from ssgovern.capabilities.rules.language.model import NO_RULES, BreakerRule, RuleSet
-from ssgovern.capabilities.rules.sdk import plans
-from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
-from ssgovern.capabilities.rules.sdk.breaking import BreakerGroup, Circuit, SlidingCount
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.context import CURRENT
-from ssgovern.capabilities.rules.sdk.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
-from ssgovern.capabilities.rules.sdk.limited_request import LOG_EVERY_S, GovernedFacts
-from ssgovern.capabilities.rules.sdk.limiting import RateLimiter
-from ssgovern.capabilities.rules.sdk.names import NameForm
-from ssgovern.capabilities.rules.sdk.outside import for_outside, has_own
-from ssgovern.capabilities.rules.sdk.plans import CallPlan, Destination
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
-from ssgovern.capabilities.rules.sdk.routing import LaneMap, Selection
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.warnings import standing_in
 from ssgovern.model import Instance
+from ssgovern.sdk.calls import plans
+from ssgovern.sdk.calls.balancing import Upstream, ZonedPool
+from ssgovern.sdk.calls.breaking import BreakerGroup, Circuit, SlidingCount
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.context import CURRENT
+from ssgovern.sdk.calls.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
+from ssgovern.sdk.calls.limited_request import LOG_EVERY_S, GovernedFacts
+from ssgovern.sdk.calls.limiting import RateLimiter
+from ssgovern.sdk.calls.names import NameForm
+from ssgovern.sdk.calls.outside import for_outside, has_own
+from ssgovern.sdk.calls.plans import CallPlan, Destination
+from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
+from ssgovern.sdk.calls.routing import LaneMap, Selection
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.warnings import standing_in
 
 RETRY_WINDOW_S = 10.0
 _SELECTIONS_MAX = 1024

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from ssgovern.capabilities.rules.language.matching import compile_labels
 from ssgovern.capabilities.rules.language.model import LaneRule
 from ssgovern.capabilities.rules.language.request import RequestFacts
-from ssgovern.capabilities.rules.sdk.balancing import Upstream, ZonedPool
-from ssgovern.capabilities.rules.sdk.plans import Destination
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal, refusal_by
+from ssgovern.sdk.calls.balancing import Upstream, ZonedPool
+from ssgovern.sdk.calls.plans import Destination
+from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
 from ssgovern.sdk.client.following.balancer import lacks_only_health
 
 

@@ -9,10 +9,10 @@ from email.utils import formatdate
 import pytest
 from support.call_cores import WALL_S, Ruled, instance
 
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.context import CURRENT
-from ssgovern.capabilities.rules.sdk.retry_after import retry_after_s
 from ssgovern.errors import NoInstanceError
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.context import CURRENT
+from ssgovern.sdk.calls.retry_after import retry_after_s
 
 
 def begin_at(ruled: Ruled, wanted: str) -> GovernedCall:

@@ -21,29 +21,29 @@ from typing import Any
 from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.language import roles
 from ssgovern.capabilities.rules.language.model import LaneRule
-from ssgovern.capabilities.rules.sdk.context import (
-    NO_LABELS,
-    PROCESS_IDENTITY,
-    CallerIdentity,
-    monotonic_s,
-)
-from ssgovern.capabilities.rules.sdk.counts import CallCounts
-from ssgovern.capabilities.rules.sdk.fallbacks import fallback_names
-from ssgovern.capabilities.rules.sdk.follower import ServiceFollower
-from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
-from ssgovern.capabilities.rules.sdk.link import RegistryLink
-from ssgovern.capabilities.rules.sdk.names import parse_name
-from ssgovern.capabilities.rules.sdk.own_lanes import SERVING
-from ssgovern.capabilities.rules.sdk.probing import LoopLag
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.state import GovernorState, ServedPlace, loads_of, state_of
-from ssgovern.capabilities.rules.sdk.target import CallTarget
-from ssgovern.capabilities.rules.sdk.unknown import UnknownNames
 from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.runtime.threads import result_of
 from ssgovern.sdk.blocking import registry as blocking
+from ssgovern.sdk.calls.context import (
+    NO_LABELS,
+    PROCESS_IDENTITY,
+    CallerIdentity,
+    monotonic_s,
+)
+from ssgovern.sdk.calls.counts import CallCounts
+from ssgovern.sdk.calls.fallbacks import fallback_names
+from ssgovern.sdk.calls.follower import ServiceFollower
+from ssgovern.sdk.calls.guard import ServiceGuard
+from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.calls.names import parse_name
+from ssgovern.sdk.calls.own_lanes import SERVING
+from ssgovern.sdk.calls.probing import LoopLag
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.state import GovernorState, ServedPlace, loads_of, state_of
+from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.calls.unknown import UnknownNames
 from ssgovern.sdk.client.capability import kept_with
 from ssgovern.sdk.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.sdk.client.registry import Registry, name_process

@@ -22,8 +22,8 @@ from urllib.parse import quote, unquote
 
 from ssgovern import limits
 from ssgovern.capabilities.rules import limits as rule_limits
-from ssgovern.capabilities.rules.sdk.spans import EndedCall
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.calls.spans import EndedCall
 from ssgovern.sdk.client import arguments
 
 P = ParamSpec("P")

@@ -27,10 +27,10 @@ from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.capabilities.rules.quota.bucket import CallVerdict, CounterState, GrantedShare
 from ssgovern.capabilities.rules.quota.estimates import CounterEstimate, CounterEstimates
 from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
-from ssgovern.capabilities.rules.sdk.limiting import RateLimiter, Ticket
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.calls.limiting import RateLimiter, Ticket
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.codec import key_to_wire

@@ -12,10 +12,10 @@ from support.call_cores import WALL_S, Ruled, instance
 from support.marks import sampled
 
 from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.context import CURRENT, lane
 from ssgovern.errors import NoInstanceError
 from ssgovern.model import Status
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.context import CURRENT, lane
 
 VERSIONS = [instance("a", version="v1"), instance("b", version="v2")]
 SPLIT = "split: [{to: {version: v1}, weight: %d}, {to: {version: v2}, weight: %d}]"

@@ -17,11 +17,11 @@ from difflib import get_close_matches
 from functools import partial
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.sdk.context import monotonic_s
-from ssgovern.capabilities.rules.sdk.link import RegistryLink
-from ssgovern.capabilities.rules.sdk.names import GROUP_SEPARATOR, CalledName, parse_name
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.calls.context import monotonic_s
+from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.calls.names import GROUP_SEPARATOR, CalledName, parse_name
 from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.calls")

@@ -17,19 +17,19 @@ from concurrent.futures import Future
 from functools import partial
 
 from ssgovern.capabilities.rules.language.model import LimitRule, RuleSet
-from ssgovern.capabilities.rules.sdk.breaking import Circuit
-from ssgovern.capabilities.rules.sdk.fallbacks import missing_fallbacks
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
-from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
-from ssgovern.capabilities.rules.sdk.limiting import Limiter
-from ssgovern.capabilities.rules.sdk.link import RegistryLink
-from ssgovern.capabilities.rules.sdk.outside import has_own
-from ssgovern.capabilities.rules.sdk.pairing import RulePairing
-from ssgovern.capabilities.rules.sdk.probing import probe_until_closed
-from ssgovern.capabilities.rules.sdk.shared_limits import SharedLimits
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.errors import ClosedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.calls.breaking import Circuit
+from ssgovern.sdk.calls.fallbacks import missing_fallbacks
+from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.calls.guard import ServiceGuard
+from ssgovern.sdk.calls.limiting import Limiter
+from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.calls.outside import has_own
+from ssgovern.sdk.calls.pairing import RulePairing
+from ssgovern.sdk.calls.probing import probe_until_closed
+from ssgovern.sdk.calls.shared_limits import SharedLimits
+from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
 from ssgovern.sdk.client.following.watch import ShardPattern, Watch
 from ssgovern.sdk.client.following.watches import Watches

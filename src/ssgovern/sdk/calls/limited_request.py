@@ -14,11 +14,11 @@ from typing import Protocol
 
 from ssgovern.capabilities.rules.language.matching import always
 from ssgovern.capabilities.rules.language.request import RequestFacts
-from ssgovern.capabilities.rules.sdk.limiting import Ticket
-from ssgovern.capabilities.rules.sdk.plans import LimitPlan
-from ssgovern.capabilities.rules.sdk.refusal import CallRefusal
-from ssgovern.capabilities.rules.sdk.runtime import GovernorRuntime
-from ssgovern.capabilities.rules.sdk.warnings import shared_counter
+from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.plans import LimitPlan
+from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.warnings import shared_counter
 
 LOG_EVERY_S = 60.0
 _EXAMINED_EVERY = 11

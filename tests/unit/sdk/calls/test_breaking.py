@@ -8,15 +8,15 @@ import pytest
 from support.call_cores import Ruled, instance, plant
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.sdk.breaking import (
+from ssgovern.errors import BreakerOpenError
+from ssgovern.sdk.calls.breaking import (
     PROBE_PATIENCE_S,
     BreakerGroup,
     Circuit,
     SlidingCount,
 )
-from ssgovern.capabilities.rules.sdk.call import GovernedCall
-from ssgovern.capabilities.rules.sdk.target import CallTarget
-from ssgovern.errors import BreakerOpenError
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.target import CallTarget
 
 SEEDS = 30
 RULE = (

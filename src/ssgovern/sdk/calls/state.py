@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from ssgovern.capabilities.rules.sdk.guard import ServiceGuard
-from ssgovern.capabilities.rules.sdk.target import CallTarget
 from ssgovern.model.instance import version_of
+from ssgovern.sdk.calls.guard import ServiceGuard
+from ssgovern.sdk.calls.target import CallTarget
 
 
 @dataclass(frozen=True, slots=True)

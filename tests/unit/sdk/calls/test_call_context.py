@@ -14,7 +14,8 @@ from support.call_cores import Ruled
 from support.marks import sampled
 
 from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.sdk.context import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.calls.context import (
     CARRIED,
     CURRENT,
     CallerIdentity,
@@ -24,8 +25,7 @@ from ssgovern.capabilities.rules.sdk.context import (
     lane,
     time_left,
 )
-from ssgovern.capabilities.rules.sdk.counts import CallSpan
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.calls.counts import CallSpan
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 PARENT = f"00-{TRACE}-{SPAN}-01"

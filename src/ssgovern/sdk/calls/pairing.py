@@ -15,10 +15,10 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from ssgovern.capabilities.rules.sdk.following import RuleFeed
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
 from ssgovern.model.topics import UNVERSIONED, Usage
+from ssgovern.sdk.calls.following import RuleFeed
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watches import Watches
 
