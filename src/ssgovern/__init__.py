@@ -38,18 +38,6 @@ if TYPE_CHECKING:
         ConfigRelease,
         ConfigVersion,
     )
-    from ssgovern.capabilities.rules.hooks.blocks import guard
-    from ssgovern.capabilities.rules.hooks.declared.api import (
-        Api,
-        delete,
-        get,
-        head,
-        patch,
-        post,
-        put,
-    )
-    from ssgovern.capabilities.rules.hooks.declared.operation import InBody, InHeader, InQuery
-    from ssgovern.capabilities.rules.hooks.messages import message_context, message_headers
     from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
     from ssgovern.capabilities.transactions.sdk.resources import Resource
     from ssgovern.capabilities.transactions.sdk.step import Step
@@ -115,6 +103,18 @@ if TYPE_CHECKING:
         ServiceSummary,
         ShardRow,
     )
+    from ssgovern.sdk.hooks.blocks import guard
+    from ssgovern.sdk.hooks.declared.api import (
+        Api,
+        delete,
+        get,
+        head,
+        patch,
+        post,
+        put,
+    )
+    from ssgovern.sdk.hooks.declared.operation import InBody, InHeader, InQuery
+    from ssgovern.sdk.hooks.messages import message_context, message_headers
 
 __all__ = [
     "Api",
@@ -210,7 +210,7 @@ __all__ = [
 ]
 
 _HOMES = {
-    "Api": "ssgovern.capabilities.rules.hooks.declared.api",
+    "Api": "ssgovern.sdk.hooks.declared.api",
     "Audience": "ssgovern.capabilities.configuration.sdk.values",
     "BreakerOpenError": "ssgovern.errors",
     "CallLimitedError": "ssgovern.errors",
@@ -238,9 +238,9 @@ _HOMES = {
     "EventKind": "ssgovern.sdk.client.operating.observed",
     "EventPage": "ssgovern.sdk.client.operating.observed",
     "HealthCheck": "ssgovern.model.health",
-    "InBody": "ssgovern.capabilities.rules.hooks.declared.operation",
-    "InHeader": "ssgovern.capabilities.rules.hooks.declared.operation",
-    "InQuery": "ssgovern.capabilities.rules.hooks.declared.operation",
+    "InBody": "ssgovern.sdk.hooks.declared.operation",
+    "InHeader": "ssgovern.sdk.hooks.declared.operation",
+    "InQuery": "ssgovern.sdk.hooks.declared.operation",
     "Instance": "ssgovern.model",
     "InvalidArgumentError": "ssgovern.errors",
     "LimitExceededError": "ssgovern.errors",
@@ -283,18 +283,18 @@ _HOMES = {
     "current_lane": "ssgovern.sdk.calls.context",
     "current_trace_id": "ssgovern.sdk.calls.context",
     "current_xid": "ssgovern.sdk.calls.context",
-    "delete": "ssgovern.capabilities.rules.hooks.declared.api",
+    "delete": "ssgovern.sdk.hooks.declared.api",
     "fallback": "ssgovern.sdk.calls.fallbacks",
     "flush_reports": "ssgovern.capabilities.telemetry.sdk.reporter",
-    "get": "ssgovern.capabilities.rules.hooks.declared.api",
-    "guard": "ssgovern.capabilities.rules.hooks.blocks",
-    "head": "ssgovern.capabilities.rules.hooks.declared.api",
+    "get": "ssgovern.sdk.hooks.declared.api",
+    "guard": "ssgovern.sdk.hooks.blocks",
+    "head": "ssgovern.sdk.hooks.declared.api",
     "lane": "ssgovern.sdk.calls.context",
-    "message_context": "ssgovern.capabilities.rules.hooks.messages",
-    "message_headers": "ssgovern.capabilities.rules.hooks.messages",
-    "patch": "ssgovern.capabilities.rules.hooks.declared.api",
-    "post": "ssgovern.capabilities.rules.hooks.declared.api",
-    "put": "ssgovern.capabilities.rules.hooks.declared.api",
+    "message_context": "ssgovern.sdk.hooks.messages",
+    "message_headers": "ssgovern.sdk.hooks.messages",
+    "patch": "ssgovern.sdk.hooks.declared.api",
+    "post": "ssgovern.sdk.hooks.declared.api",
+    "put": "ssgovern.sdk.hooks.declared.api",
     "time_left": "ssgovern.sdk.calls.context",
 }
 """The module of each export. Exports are imported lazily, so that `--version` and `--help` start

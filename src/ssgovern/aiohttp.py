@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.libraries import require
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.libraries import require
 
 require("aiohttp", needed_by="ssgovern.aiohttp")
 
 import aiohttp
 
-from ssgovern.capabilities.rules.hooks.aiohttp_connector import ExpiringConnector
-from ssgovern.capabilities.rules.hooks.aiohttp_middleware import GoverningMiddleware, keep_governed
+from ssgovern.sdk.hooks.aiohttp_connector import ExpiringConnector
+from ssgovern.sdk.hooks.aiohttp_middleware import GoverningMiddleware, keep_governed
 
 __all__ = ["middleware", "session"]
 

@@ -11,12 +11,6 @@ from importlib import import_module
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
-from ssgovern.capabilities.rules.hooks.messages import (
-    TRAVELLING,
-    carried_by,
-    message_context,
-    message_headers,
-)
 from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.model import check_name
@@ -24,6 +18,12 @@ from ssgovern.sdk.calls.context import CURRENT, opentelemetry_parent
 from ssgovern.sdk.calls.counts import TASK_METHOD
 from ssgovern.sdk.calls.governor import governor_of
 from ssgovern.sdk.calls.guard import Admission
+from ssgovern.sdk.hooks.messages import (
+    TRAVELLING,
+    carried_by,
+    message_context,
+    message_headers,
+)
 
 __all__ = ["govern"]
 

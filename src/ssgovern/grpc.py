@@ -8,22 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.libraries import require
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.libraries import require
 
 require("grpc", needed_by="ssgovern.grpc")
 
 import grpc
 
-from ssgovern.capabilities.rules.hooks.rpc.aio_channel import GovernedAioChannel
-from ssgovern.capabilities.rules.hooks.rpc.blocking_channel import GovernedChannel
-from ssgovern.capabilities.rules.hooks.rpc.exchange import ChannelOptions, RpcChannels
-from ssgovern.capabilities.rules.hooks.rpc.interceptors import (
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, check_key
+from ssgovern.sdk.calls.governor import Governor, governor_of
+from ssgovern.sdk.hooks.rpc.aio_channel import GovernedAioChannel
+from ssgovern.sdk.hooks.rpc.blocking_channel import GovernedChannel
+from ssgovern.sdk.hooks.rpc.exchange import ChannelOptions, RpcChannels
+from ssgovern.sdk.hooks.rpc.interceptors import (
     AioServerInterceptor,
     BlockingServerInterceptor,
 )
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, check_key
-from ssgovern.sdk.calls.governor import Governor, governor_of
 
 __all__ = ["blocking_channel", "blocking_interceptor", "channel", "interceptor"]
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
-from ssgovern.capabilities.rules.hooks import httpx_clients
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.libraries import require
+from ssgovern.sdk.hooks import httpx_clients
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.libraries import require
 
 if TYPE_CHECKING:
     import httpx2

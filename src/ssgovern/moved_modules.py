@@ -29,6 +29,7 @@ MOVED = {
     "blocking.thread": "sdk.blocking.thread",
     "blocking.wrappers": "sdk.blocking.wrappers",
     "capabilities.rules.sdk": "sdk.calls",
+    "capabilities.rules.hooks": "sdk.hooks",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

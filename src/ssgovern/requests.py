@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.libraries import require
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.libraries import require
 
 require("requests", needed_by="ssgovern.requests")
 
 import requests
 from requests.adapters import HTTPAdapter
 
-from ssgovern.capabilities.rules.hooks.requests_adapter import GovernedSession, GoverningAdapter
+from ssgovern.sdk.hooks.requests_adapter import GovernedSession, GoverningAdapter
 
 __all__ = ["adapter", "session"]
 

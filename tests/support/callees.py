@@ -19,9 +19,9 @@ import requests
 
 import ssgovern
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.sdk.blocking.thread import LoopThread
 from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
 from support.waiting import until
 
 PATIENCE_S = 60.0

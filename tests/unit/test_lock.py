@@ -15,7 +15,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from ssgovern.capabilities.rules.hooks.libraries import MINIMUMS
+from ssgovern.sdk.hooks.libraries import MINIMUMS
 
 ROOT = Path(__file__).parents[2]
 LOCK = ROOT / "requirements"

@@ -19,17 +19,6 @@ from typing import TypeVar, Unpack, cast
 
 from ssgovern.asgi.server_loop import LoopSearch
 from ssgovern.asgi.stopping import Stopping
-from ssgovern.capabilities.rules.hooks.app_proxy import AppProxy
-from ssgovern.capabilities.rules.hooks.asgi_middleware import (
-    Application,
-    Message,
-    Receive,
-    Scope,
-    Send,
-    serve,
-)
-from ssgovern.capabilities.rules.hooks.server_process import ServerProcess
-from ssgovern.capabilities.rules.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
@@ -42,6 +31,17 @@ from ssgovern.sdk.client.registering.listening import (
 )
 from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Presence
 from ssgovern.sdk.client.registry import Registry, connect
+from ssgovern.sdk.hooks.app_proxy import AppProxy
+from ssgovern.sdk.hooks.asgi_middleware import (
+    Application,
+    Message,
+    Receive,
+    Scope,
+    Send,
+    serve,
+)
+from ssgovern.sdk.hooks.server_process import ServerProcess
+from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
 
 A = TypeVar("A", bound=Callable[..., Awaitable[None]])
 

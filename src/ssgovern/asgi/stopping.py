@@ -18,7 +18,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
-from ssgovern.capabilities.rules.hooks.server_process import worker_arguments
+from ssgovern.sdk.hooks.server_process import worker_arguments
 
 _ENDING = (signal.SIGTERM, signal.SIGINT)
 ECHO_S = 1.0

@@ -20,9 +20,9 @@ from support.callees import publish_rules
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.sdk.calls.governor import governor_of
 from ssgovern.sdk.client.registering.listening import listening_sockets
+from ssgovern.sdk.hooks.forwarded import TrustedProxies
 
 GRAY = {"baggage": "ssg.lane=gray"}
 

@@ -17,7 +17,6 @@ from hypothesis import strategies as st
 from opentelemetry import trace
 from support.call_cores import Ruled
 
-from ssgovern.capabilities.rules.hooks.wsgi_middleware import serve
 from ssgovern.capabilities.telemetry.sdk.logs import LogTap
 from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
 from ssgovern.capabilities.telemetry.sdk.messages import Measurement
@@ -34,6 +33,7 @@ from ssgovern.sdk.calls.context import CURRENT
 from ssgovern.sdk.calls.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
 from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX
 from ssgovern.sdk.calls.state import GovernorState, OpenBreaker
+from ssgovern.sdk.hooks.wsgi_middleware import serve
 from ssgovern.server.node.config.load import _CLIENT_VARIABLES
 
 NAMES = [each.name for each in fields(ReportSettings)]

@@ -15,25 +15,25 @@ from typing import Any, Self
 
 import grpc
 
-from ssgovern.capabilities.rules.hooks.attempts import BlockingAttempts
-from ssgovern.capabilities.rules.hooks.exchange import (
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.hooks.attempts import BlockingAttempts
+from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     AnyRegistry,
     BlockingExchange,
     HeaderPairs,
     sooner,
 )
-from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY
-from ssgovern.capabilities.rules.hooks.rpc.exchange import (
+from ssgovern.sdk.hooks.pools import DEFAULT_POLICY
+from ssgovern.sdk.hooks.rpc.exchange import (
     CONNECT_S_MAX,
     RpcChannels,
     RpcExchange,
     RpcMethod,
     Shape,
 )
-from ssgovern.capabilities.rules.hooks.rpc.statuses import status_of
-from ssgovern.sdk.calls.balancing import Upstream
-from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.hooks.rpc.statuses import status_of
 
 _IDLE, _CONNECTING, _READY = 0, 1, 2
 """The states of gRPC's core."""

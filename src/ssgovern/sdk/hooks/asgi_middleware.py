@@ -11,11 +11,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, TypeAlias
 
-from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
-from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
-from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
-from ssgovern.capabilities.rules.hooks.routes import asgi_route
-from ssgovern.capabilities.rules.hooks.serving import ServedService
 from ssgovern.sdk.calls.context import (
     CARRIED_RAW,
     CURRENT,
@@ -25,6 +20,11 @@ from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limited_request import GovernedFacts
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.waiting import wait
+from ssgovern.sdk.hooks.claims import ClaimPolicy
+from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
+from ssgovern.sdk.hooks.forwarded import TrustedProxies
+from ssgovern.sdk.hooks.routes import asgi_route
+from ssgovern.sdk.hooks.serving import ServedService
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Message: TypeAlias = MutableMapping[str, Any]

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from types import ModuleType
 from typing import Any, Self
 
-from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts, BlockingAttempts
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.httpx_exchange import (
+from ssgovern.sdk.hooks.attempts import AsyncAttempts, BlockingAttempts
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.httpx_exchange import (
     AsyncHttpxExchange,
     BlockingHttpxExchange,
     HttpxSetup,

@@ -15,8 +15,6 @@ from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Any, TypeAlias, TypeVar, cast
 
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.facts import LazyFacts
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 from ssgovern.sdk.calls.fallbacks import fallback_named
@@ -24,6 +22,8 @@ from ssgovern.sdk.calls.governor import governor_of
 from ssgovern.sdk.calls.names import BLOCK, parse_name
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.waiting import wait, wait_blocking
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.facts import LazyFacts
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 Failures: TypeAlias = type[Exception] | tuple[type[Exception], ...]

@@ -13,14 +13,14 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
-from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
-from ssgovern.capabilities.rules.hooks.facts import LazyFacts, header_text
-from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
-from ssgovern.capabilities.rules.hooks.routes import wsgi_route
 from ssgovern.sdk.calls.context import CARRIED, CURRENT, opentelemetry_parent
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.waiting import wait_blocking
+from ssgovern.sdk.hooks.claims import ClaimPolicy
+from ssgovern.sdk.hooks.facts import LazyFacts, header_text
+from ssgovern.sdk.hooks.forwarded import TrustedProxies
+from ssgovern.sdk.hooks.routes import wsgi_route
 
 
 def _variable(header: str) -> str:

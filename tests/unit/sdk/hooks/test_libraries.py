@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from ssgovern.capabilities.rules.hooks.libraries import MINIMUMS, require
+from ssgovern.sdk.hooks.libraries import MINIMUMS, require
 
 
 @pytest.mark.parametrize("name", MINIMUMS)

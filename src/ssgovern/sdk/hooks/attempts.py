@@ -16,15 +16,6 @@ import threading
 import time
 from collections.abc import Mapping
 
-from ssgovern.capabilities.rules.hooks.exchange import (
-    AnyRegistry,
-    AsyncExchange,
-    BlockingExchange,
-    Exchange,
-    HeaderPairs,
-    Response,
-)
-from ssgovern.capabilities.rules.hooks.inherited_deadline import send_within, send_within_blocking
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.balancing import Upstream
@@ -35,6 +26,15 @@ from ssgovern.sdk.calls.names import services_by_host
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.unknown import GATEWAY_STATUSES
 from ssgovern.sdk.calls.waiting import wait, wait_blocking
+from ssgovern.sdk.hooks.exchange import (
+    AnyRegistry,
+    AsyncExchange,
+    BlockingExchange,
+    Exchange,
+    HeaderPairs,
+    Response,
+)
+from ssgovern.sdk.hooks.inherited_deadline import send_within, send_within_blocking
 
 MIRROR_TASKS_MAX = 100
 """The most mirrored requests in flight per client.

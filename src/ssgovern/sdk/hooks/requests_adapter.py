@@ -18,29 +18,29 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 from requests.utils import DEFAULT_CA_BUNDLE_PATH, select_proxy
 from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
-from ssgovern.capabilities.rules.hooks.attempts import BlockingAttempts
-from ssgovern.capabilities.rules.hooks.exchange import (
+from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
+from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.hooks.attempts import BlockingAttempts
+from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     AnyRegistry,
     BlockingExchange,
     HeaderPairs,
     sooner,
 )
-from ssgovern.capabilities.rules.hooks.facts import header_text
-from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
-from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
-from ssgovern.capabilities.rules.hooks.proxies import host_of, warn_of_proxy
-from ssgovern.capabilities.rules.hooks.requests_pools import (
+from ssgovern.sdk.hooks.facts import header_text
+from ssgovern.sdk.hooks.pools import DEFAULT_POLICY, InstancePools
+from ssgovern.sdk.hooks.probe_tls import probe_context
+from ssgovern.sdk.hooks.proxies import host_of, warn_of_proxy
+from ssgovern.sdk.hooks.requests_pools import (
     AIM,
     Aim,
     close_manager,
     instance_manager,
     make_aimable,
 )
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
-from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 
 _LEAST_S = 0.001
 """The shortest time-out that is passed to urllib3, which rejects a time-out of zero."""

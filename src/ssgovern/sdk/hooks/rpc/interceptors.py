@@ -11,13 +11,13 @@ from urllib.parse import unquote
 
 import grpc
 
-from ssgovern.capabilities.rules.hooks.facts import LazyFacts, joined
-from ssgovern.capabilities.rules.hooks.rpc.statuses import code_of, status_of
 from ssgovern.sdk.calls.context import CARRIED, CURRENT
 from ssgovern.sdk.calls.counts import CLOSED_STATUS
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.waiting import wait, wait_blocking
+from ssgovern.sdk.hooks.facts import LazyFacts, joined
+from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
 
 _NO_DEADLINE_S = 1e8
 """A remaining time beyond this many seconds means that the RPC has no deadline.

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from ssgovern.capabilities.configuration.sdk.model import converted
-from ssgovern.capabilities.rules.hooks.declared.encoding import SCALARS, as_json, as_path, as_text
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.hooks.declared.encoding import SCALARS, as_json, as_path, as_text
 
 _PLACEHOLDER = re.compile(r"\{(\w+)(:path)?\}")
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")

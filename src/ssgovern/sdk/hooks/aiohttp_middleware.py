@@ -24,23 +24,23 @@ from aiohttp.http import StreamWriter
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
-from ssgovern.capabilities.rules.hooks.aiohttp_connector import limit_idle_time
-from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts
-from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines
-from ssgovern.capabilities.rules.hooks.exchange import (
+from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
+from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.hooks.aiohttp_connector import limit_idle_time
+from ssgovern.sdk.hooks.attempts import AsyncAttempts
+from ssgovern.sdk.hooks.deadlines import TaskDeadlines
+from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     SMALL_BODY_BYTES,
     AnyRegistry,
     AsyncExchange,
     HeaderPairs,
 )
-from ssgovern.capabilities.rules.hooks.facts import joined
-from ssgovern.capabilities.rules.hooks.probe_tls import probe_context
-from ssgovern.capabilities.rules.hooks.proxies import warn_of_proxy
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
-from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.hooks.facts import joined
+from ssgovern.sdk.hooks.probe_tls import probe_context
+from ssgovern.sdk.hooks.proxies import warn_of_proxy
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
 """The errors after which aiohttp would retry a request by itself, bypassing our retry budget."""

@@ -18,10 +18,10 @@ from support.callees import HttpCallee
 from support.waiting import until
 
 import ssgovern
-from ssgovern.capabilities.rules.hooks.deadlines import TaskDeadlines
-from ssgovern.capabilities.rules.hooks.facts import LazyFacts, raw_header
-from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePools
-from ssgovern.capabilities.rules.hooks.routes import wsgi_route
+from ssgovern.sdk.hooks.deadlines import TaskDeadlines
+from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
+from ssgovern.sdk.hooks.pools import DEFAULT_POLICY, InstancePools
+from ssgovern.sdk.hooks.routes import wsgi_route
 
 
 class RawRequest(LazyFacts):

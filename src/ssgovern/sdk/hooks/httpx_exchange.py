@@ -12,7 +12,11 @@ from time import monotonic
 from types import ModuleType
 from typing import Any
 
-from ssgovern.capabilities.rules.hooks.exchange import (
+from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
+from ssgovern.errors import DeadlineExceededError, SsGovernError
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     SMALL_BODY_BYTES,
     AsyncExchange,
@@ -20,13 +24,9 @@ from ssgovern.capabilities.rules.hooks.exchange import (
     Exchange,
     HeaderPairs,
 )
-from ssgovern.capabilities.rules.hooks.facts import raw_header
-from ssgovern.capabilities.rules.hooks.httpx_transports import HttpxTransports
-from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY, InstancePool
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
-from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
-from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.hooks.facts import raw_header
+from ssgovern.sdk.hooks.httpx_transports import HttpxTransports
+from ssgovern.sdk.hooks.pools import DEFAULT_POLICY, InstancePool
 
 ROUTE = "ssgovern.route"
 """The key of the request extension in which a caller gives the path's template."""

@@ -8,9 +8,6 @@ import sys
 from collections.abc import Sequence
 from typing import Any, TypedDict, cast
 
-from ssgovern.capabilities.rules.hooks.claims import ClaimPolicy
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.forwarded import TrustedProxies
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.calls.governor import Governor, governor_of, is_offline
 from ssgovern.sdk.calls.state import ServedPlace
@@ -18,6 +15,9 @@ from ssgovern.sdk.client.connecting.credentials import TokenSource
 from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.sdk.client.registering.listening import listening_sockets
 from ssgovern.sdk.client.registering.presence import Place
+from ssgovern.sdk.hooks.claims import ClaimPolicy
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.forwarded import TrustedProxies
 
 LISTENS_WITHIN_S = 10.0
 """A process that listens elsewhere, but not at its port, is warned after this long."""

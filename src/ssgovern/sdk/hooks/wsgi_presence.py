@@ -21,13 +21,13 @@ from functools import partial
 from types import FrameType
 from typing import Any
 
-from ssgovern.capabilities.rules.hooks.server_process import LOOK_S, NUDGE, ServerProcess
-from ssgovern.capabilities.rules.hooks.serving import LISTENS_WITHIN_S, ServedService
 from ssgovern.model import Status
 from ssgovern.runtime.threads import NativeExecutor, NativeThread, thread_id, wait_for
 from ssgovern.sdk.client.registering.listening import ListeningSocket, is_reached, listening_at
 from ssgovern.sdk.client.registering.presence import Presence
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.hooks.server_process import LOOK_S, NUDGE, ServerProcess
+from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, ServedService
 
 _logger = logging.getLogger("ssgovern.wsgi")
 

@@ -11,27 +11,27 @@ from typing import Any, Self
 import grpc
 from grpc import aio
 
-from ssgovern.capabilities.rules.hooks.attempts import AsyncAttempts
-from ssgovern.capabilities.rules.hooks.exchange import (
+from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.hooks.attempts import AsyncAttempts
+from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     AnyRegistry,
     AsyncExchange,
     HeaderPairs,
     sooner,
 )
-from ssgovern.capabilities.rules.hooks.pools import DEFAULT_POLICY
-from ssgovern.capabilities.rules.hooks.rpc.exchange import (
+from ssgovern.sdk.hooks.pools import DEFAULT_POLICY
+from ssgovern.sdk.hooks.rpc.exchange import (
     CONNECT_S_MAX,
     RpcChannels,
     RpcExchange,
     RpcMethod,
     Shape,
 )
-from ssgovern.capabilities.rules.hooks.rpc.statuses import status_of
-from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.calls.balancing import Upstream
-from ssgovern.sdk.calls.call import GovernedCall
-from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.hooks.rpc.statuses import status_of
 
 _State = grpc.ChannelConnectivity
 

@@ -196,7 +196,7 @@ for use in "ssgovern.httpx ssgovern.httpx2 ssgovern.aiohttp ssgovern.requests ss
 @pytest.mark.parametrize("language", ["en", "zh"])
 def test_the_manuals_web_passes_the_user_on(language: str) -> None:
     """The guide to rules routes this example's calls by `x-user`."""
-    page = Path(__file__).parents[5] / "docs" / language / "guides/services/python-calls.md"
+    page = Path(__file__).parents[4] / "docs" / language / "guides/services/python-calls.md"
     example = page.read_text("utf-8").split("```python")[1].partition("app = ssgovern")[0]
     names: dict[str, Any] = {"__name__": __name__}
     exec(example, names)
@@ -210,7 +210,7 @@ def test_the_manuals_web_passes_the_user_on(language: str) -> None:
 )
 def test_the_manuals_example_works(page: str) -> None:
     """The declared client in the manual can be defined and called as written."""
-    text = (Path(__file__).parents[5] / "docs" / page).read_text("utf-8")
+    text = (Path(__file__).parents[4] / "docs" / page).read_text("utf-8")
     [example] = [each for each in text.split("```") if "class Orders(Api" in each]
     names: dict[str, Any] = {"__name__": __name__}
     exec(example.removeprefix("python"), names)

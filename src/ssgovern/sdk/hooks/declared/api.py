@@ -13,13 +13,13 @@ from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Any, ClassVar, Self, TypeVar
 
-from ssgovern.capabilities.rules.hooks import httpx_clients
-from ssgovern.capabilities.rules.hooks.declared.operation import Declaration, DeclaredOperation
-from ssgovern.capabilities.rules.hooks.exchange import AnyRegistry
-from ssgovern.capabilities.rules.hooks.httpx_exchange import IDEMPOTENT, ROUTE
-from ssgovern.capabilities.rules.hooks.libraries import require
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, check_key
+from ssgovern.sdk.hooks import httpx_clients
+from ssgovern.sdk.hooks.declared.operation import Declaration, DeclaredOperation
+from ssgovern.sdk.hooks.exchange import AnyRegistry
+from ssgovern.sdk.hooks.httpx_exchange import IDEMPOTENT, ROUTE
+from ssgovern.sdk.hooks.libraries import require
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 

@@ -12,14 +12,14 @@ import threading
 from concurrent.futures import Future, wait
 from functools import partial
 
-from ssgovern.capabilities.rules.hooks.exchange import (
+from ssgovern.errors import DeadlineExceededError
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.hooks.exchange import (
     AsyncExchange,
     BlockingExchange,
     Exchange,
     Response,
 )
-from ssgovern.errors import DeadlineExceededError
-from ssgovern.sdk.calls.call import GovernedCall
 
 SENDING_THREADS_MAX = 64
 """The most attempts that run in threads of their own. Further ones end at the deadline anyway."""
