@@ -31,8 +31,8 @@ from benchmarks.peers.gateways import (
 from benchmarks.report import Figure, NotMeasured, Result, Unit
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.consumers import digest_of
-from ssgovern.capabilities.rules.limits import RULES_PER_DOCUMENT_MAX
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.sdk.rules.limits import RULES_PER_DOCUMENT_MAX
 
 _PER_SERVICE = 10
 _REPORT_S = 10.0

@@ -9,15 +9,15 @@ from collections import deque
 from collections.abc import Callable
 from random import Random
 
-from ssgovern.capabilities.rules.language.model import RuleSet
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.context import CURRENT, CallerIdentity
 from ssgovern.sdk.calls.counts import CallCounts, CallSpan
 from ssgovern.sdk.calls.guard import ServiceGuard
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.rules.language.model import RuleSet
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 CALLS = 2_000
 ROUNDS = 25

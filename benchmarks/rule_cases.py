@@ -13,10 +13,10 @@ from benchmarks.cpu import no_full_collections
 from benchmarks.fsync import percentile
 from benchmarks.report import Figure, Result
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 _CLIENTS = 1_000
 _SWITCH = "{kind: switch, service: orders, rules: [{name: closed, match: {caller: web}}]}"

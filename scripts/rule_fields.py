@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from ssgovern.capabilities.rules.enforcers.reports import ENFORCERS
-from ssgovern.capabilities.rules.enforcers.support import Enforcer
-from ssgovern.capabilities.rules.language.fields import declared_fields
+from ssgovern.sdk.rules.enforcers.reports import ENFORCERS
+from ssgovern.sdk.rules.enforcers.support import Enforcer
+from ssgovern.sdk.rules.language.fields import declared_fields
 
 _DOCS = Path(__file__).parents[1] / "docs"
 _PAGES = "en/reference/rule-fields.md", "zh/reference/rule-fields.md"

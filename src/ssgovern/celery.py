@@ -11,7 +11,6 @@ from importlib import import_module
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.context import CURRENT, opentelemetry_parent
@@ -24,6 +23,7 @@ from ssgovern.sdk.hooks.messages import (
     message_context,
     message_headers,
 )
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 __all__ = ["govern"]
 

@@ -30,6 +30,12 @@ MOVED = {
     "blocking.wrappers": "sdk.blocking.wrappers",
     "capabilities.rules.sdk": "sdk.calls",
     "capabilities.rules.hooks": "sdk.hooks",
+    "capabilities.rules.language": "sdk.rules.language",
+    "capabilities.rules.enforcers": "sdk.rules.enforcers",
+    "capabilities.rules.limits": "sdk.rules.limits",
+    "capabilities.rules.quota.bucket": "sdk.rules.quota.bucket",
+    "capabilities.rules.quota.estimates": "sdk.rules.quota.estimates",
+    "capabilities.rules.quota.share_bucket": "sdk.rules.quota.share_bucket",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

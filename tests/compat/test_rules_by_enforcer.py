@@ -29,11 +29,11 @@ from support.ports import free_port
 import ssgovern
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_text
 from ssgovern.capabilities.rules.enforcement.followers import unable_clients
-from ssgovern.capabilities.rules.enforcers.reports import ENFORCERS
-from ssgovern.capabilities.rules.enforcers.support import Enforcer
 from ssgovern.capabilities.rules.java.checking import left_out
-from ssgovern.capabilities.rules.language.fields import declared_fields
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.sdk.rules.enforcers.reports import ENFORCERS
+from ssgovern.sdk.rules.enforcers.support import Enforcer
+from ssgovern.sdk.rules.language.fields import declared_fields
 
 pytestmark = pytest.mark.timeout(1_200)
 

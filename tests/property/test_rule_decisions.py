@@ -14,13 +14,13 @@ from support.call_cores import Ruled
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import covers, is_impossible
 from ssgovern.capabilities.rules.explaining import explain
-from ssgovern.capabilities.rules.language.matching import compile_match
-from ssgovern.capabilities.rules.language.model import Match, RuleSet
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.reference import decide, holds
-from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.matching import compile_match
+from ssgovern.sdk.rules.language.model import Match, RuleSet
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.reference import decide, holds
+from ssgovern.sdk.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 VALUES = ["", "a", "ab", "b", "web", "7", "12", "012", "٧", "a\n"]
 PATTERNS = ["a", "ab", "web", "", "7", "*", "a*", "ab*", "*b", "5..12", "7..7", "~a.?", r"~\d+"]

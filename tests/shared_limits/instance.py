@@ -14,11 +14,11 @@ import time
 from collections.abc import Callable
 
 import ssgovern
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.waiting import wait
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 ITEM = "@orders/ssg-rules.limit.yaml"
 _TICK_S = 0.01

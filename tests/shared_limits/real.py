@@ -14,8 +14,8 @@ from support.processes import NodeProcess
 
 from shared_limits import instance
 from shared_limits.trace import Trace
-from ssgovern.capabilities.rules import limits
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.rules import limits
 
 _COMMAND = (sys.executable, "-P", instance.__file__)
 

@@ -10,9 +10,9 @@ from functools import partial
 import ssgovern
 from shared_limits.instance import ITEM, document, limited_guard, receive_calls
 from shared_limits.trace import Comparison, Trace
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.model import shard_of
+from ssgovern.sdk.rules import limits
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards

@@ -24,12 +24,12 @@ from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.tally import Calls
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.request import PlainRequest
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards

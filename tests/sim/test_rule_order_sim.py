@@ -17,12 +17,12 @@ from typing import Any
 import pytest
 
 import ssgovern
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.errors import NotFoundError
 from ssgovern.sdk.calls.following import RuleFeed
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following import cache
+from ssgovern.sdk.rules.language.request import PlainRequest
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards

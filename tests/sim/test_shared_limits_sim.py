@@ -6,10 +6,10 @@ import pytest
 from shared_limits.simulated import simulated
 from shared_limits.trace import Comparison
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.quota import shares
-from ssgovern.capabilities.rules.quota.bucket import CounterState
 from ssgovern.capabilities.rules.quota.counters import CounterTable
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.quota.bucket import CounterState
 
 pytestmark = pytest.mark.slow
 

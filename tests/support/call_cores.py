@@ -15,8 +15,6 @@ from typing import Any
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 from ssgovern.sdk.calls.context import CallerIdentity
@@ -24,6 +22,8 @@ from ssgovern.sdk.calls.counts import CallCounts
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 WALL_S = 1_800_000_000.0
 

@@ -17,12 +17,12 @@ from typing import Any
 
 from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.matching import sticky_point
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.model import Instance, Status
 from ssgovern.sdk.calls.context import CARRIED, CURRENT, NO_CONTEXT, CallerIdentity
 from ssgovern.sdk.calls.guard import ServiceGuard
 from ssgovern.sdk.hooks.facts import LazyFacts
+from ssgovern.sdk.rules.language.matching import sticky_point
+from ssgovern.sdk.rules.language.model import RuleSet
 from support.call_cores import WALL_S, Ruled, text_of
 
 _LATER_S = WALL_S + 10 * 86_400

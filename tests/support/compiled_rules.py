@@ -11,9 +11,9 @@ import yaml
 
 from ssgovern.capabilities.proxy.compiling.compiler import TABLE, RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, ProxyIdentity
-from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
-from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
+from ssgovern.sdk.rules.language.parsing import parse_document
 from support.callees import Callee
 from support.envoys import Served, plain_listener
 from support.ports import free_port

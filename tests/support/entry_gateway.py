@@ -24,9 +24,9 @@ from ssgovern.capabilities.proxy.entries.gateway import (
 )
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.source import split_documents
-from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.model import RuleDocument
 from support.envoys import Served, running_envoy
 from support.ports import free_port
 from support.waiting import until

@@ -15,11 +15,11 @@ from support.processes import NodeProcess
 
 import ssgovern
 from ssgovern.capabilities.proxy.limiting import SharedLimitService
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls import shared_limits
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.model import RuleSet
 
 
 class Mounted(grpc.GenericRpcHandler):

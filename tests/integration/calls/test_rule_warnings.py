@@ -15,8 +15,8 @@ from support.processes import NodeProcess
 import ssgovern
 from ssgovern.capabilities.rules.commands.rules import rules
 from ssgovern.capabilities.rules.consumers import digest_of
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.items import DocumentName
 
 ROUTES = """\
 kind: route

@@ -27,11 +27,11 @@ from support.waiting import wait_until
 
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler, grpc_listener
 from ssgovern.capabilities.proxy.envoy.bootstrap import grpc_bootstrap
-from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
-from ssgovern.capabilities.rules.language.reference import decide
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model import Instance
 from ssgovern.sdk.hooks.rpc.statuses import code_of
+from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
+from ssgovern.sdk.rules.language.reference import decide
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 PROGRAM = replace(SIDECAR, kind="grpc")
 FIELDS = {

@@ -14,7 +14,7 @@ from support.compiled_rules import GATEWAY, SIDECAR, Proxied, instance_of, rules
 from support.envoys import running_envoy
 from support.waiting import wait_until
 
-from ssgovern.capabilities.rules.language.model import NO_RULES
+from ssgovern.sdk.rules.language.model import NO_RULES
 
 
 @pytest.fixture(scope="module")

@@ -33,11 +33,11 @@ from support.waiting import wait_until
 
 from ssgovern.capabilities.proxy.compiling.clusters import RETRIES_AT_ONCE_MIN
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
-from ssgovern.capabilities.rules.language.matching import sticky_point
-from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
-from ssgovern.capabilities.rules.language.reference import decide, holds
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.sdk.calls.context import read_caller, read_labels, split_baggage
+from ssgovern.sdk.rules.language.matching import sticky_point
+from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
+from ssgovern.sdk.rules.language.reference import decide, holds
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 VALUES = ["", "a", "ab", "b", "7", "12", "012", "+7", "130", "张三", "%a%", "a.b", "]]"]
 PATTERNS = ["a", "", "*", "a*", "*b", "5..12", "0..129", "张*", "%a%", "a.b", "]]"]

@@ -21,9 +21,9 @@ from ssgovern.capabilities.proxy.entries.credentials import Credentials, Credent
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
-from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.parsing import read_canonical
 
 SIGNER, SECRET = Ed25519PrivateKey.generate(), b"0123456789abcdef" * 2
 

@@ -15,9 +15,9 @@ from support.entry_gateway import HEAD, Gateway, documents_of, running_gateway
 
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
-from ssgovern.capabilities.rules.language.parsing import canonical_form, read_canonical
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.parsing import canonical_form, read_canonical
 
 SEGMENTS = ["a", "订单", "a b", "é", "a|b", "a^", "a@b", "7"]
 PATHS = ["/{0}", "/{0}/*", "/{0}/{{id}}", "*/{0}", "/{{id}}/{0}"]

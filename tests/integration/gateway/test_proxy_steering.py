@@ -21,10 +21,10 @@ from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
 from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.xds.resources import keyed
-from ssgovern.capabilities.rules.enforcers.reports import reported_by
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.rules.enforcers.reports import reported_by
+from ssgovern.sdk.rules.language.model import RuleSet
 
 SERVICES = [f"s{number}" for number in range(20)]
 

@@ -31,9 +31,9 @@ from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.rules.language.items import DocumentName
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

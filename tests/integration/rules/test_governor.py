@@ -18,13 +18,13 @@ from support.processes import NodeProcess
 from support.waiting import until, wait_until
 
 import ssgovern
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.errors import ClosedError
 from ssgovern.sdk.calls.context import ANONYMOUS
 from ssgovern.sdk.calls.governor import Governor, governor_of
 from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 SWITCH = "{name: off, on: true, answer: {status: 418}}"
 
@@ -241,7 +241,7 @@ def test_a_blocking_lookup_does_not_deadlock_its_own_loop(node: NodeProcess) -> 
 
 FORKING = """
 import os, sys, time, ssgovern
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.request import PlainRequest
 from ssgovern.sdk.calls.governor import governor_of
 
 def call(governor):

@@ -8,11 +8,11 @@ from itertools import product
 
 import pytest
 
-from ssgovern.capabilities.rules.language.matching import compile_key, compile_match
-from ssgovern.capabilities.rules.language.model import Match
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model.hosts import Address, address_in, counted_as, is_loopback
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
+from ssgovern.sdk.rules.language.matching import compile_key, compile_match
+from ssgovern.sdk.rules.language.model import Match
+from ssgovern.sdk.rules.language.request import PlainRequest
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.node.config.values import networks
 from ssgovern.server.service.health import TargetPolicy

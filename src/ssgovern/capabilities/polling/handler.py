@@ -9,9 +9,9 @@ from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.capabilities.polling.service import PollerKey, PollingService
 from ssgovern.capabilities.polling.stand_in import StandIn
-from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnavailableError
 from ssgovern.model import check_name, valid_key
+from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of

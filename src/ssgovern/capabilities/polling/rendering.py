@@ -12,11 +12,11 @@ from hashlib import blake2b
 from typing import Any
 
 from ssgovern.capabilities.polling import bodies
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import labels_of
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.client.following.balancer import lacks_only_health
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.matching import labels_of
 
 
 def service_body(

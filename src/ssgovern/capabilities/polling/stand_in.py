@@ -22,11 +22,11 @@ from ssgovern.capabilities.proxy.agent.source import (
     ServiceState,
     SourceForm,
 )
-from ssgovern.capabilities.rules.enforcers.reports import reported_by_poller
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.enforcers.reports import reported_by_poller
 
 _logger = logging.getLogger("ssgovern.polling")
 

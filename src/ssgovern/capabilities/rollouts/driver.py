@@ -27,7 +27,6 @@ from ssgovern.capabilities.rollouts.starting import labelled_instances
 from ssgovern.capabilities.rollouts.tally import Calls, Tally
 from ssgovern.capabilities.rollouts.transitions import Seen, aligned
 from ssgovern.capabilities.rules.lanes import LaneLabels
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import (
     ROLLOUT_AUTHOR,
     ListedDocument,
@@ -42,6 +41,7 @@ from ssgovern.errors import (
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType

@@ -15,7 +15,6 @@ from ssgovern.capabilities.rollouts import bodies, limits, machine, starting
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.service import RolloutService
-from ssgovern.capabilities.rules.language.items import DocumentName, check_service
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -23,6 +22,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
+from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.server.service.access import person_of
 from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 import unicodedata
 
-from ssgovern.capabilities.rules.language import values
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language import values
 
 
 def read_steps(text: str) -> list[float | str]:

@@ -26,9 +26,6 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.lanes import LaneLabels
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RouteRule, Rule, RuleDocument
-from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -42,6 +39,9 @@ from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.instance import is_of_dubbo, version_of
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RouteRule, Rule, RuleDocument
+from ssgovern.sdk.rules.language.values import suggestion
 
 _NAMED_MAX = 10
 _RECENT_MS = 120_000

@@ -21,11 +21,11 @@ from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersi
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
-from ssgovern.capabilities.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
-from ssgovern.capabilities.rules.language.matching import is_literal
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.model import Instance, Status
 from ssgovern.model.copies import site_of
+from ssgovern.sdk.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
+from ssgovern.sdk.rules.language.matching import is_literal
 
 _ACCEPTED = "accepted version"
 _WEIGHED_PERCENT_MAX = 99.0

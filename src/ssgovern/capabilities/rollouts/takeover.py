@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import Rollout, Takeover
-from ssgovern.capabilities.rules.language.items import ROLLOUT_ORDER
-from ssgovern.capabilities.rules.language.matching import compile_labels
-from ssgovern.capabilities.rules.language.model import ALWAYS, Labels, RouteRule, RuleSet
-from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.items import ROLLOUT_ORDER
+from ssgovern.sdk.rules.language.matching import compile_labels
+from ssgovern.sdk.rules.language.model import ALWAYS, Labels, RouteRule, RuleSet
+from ssgovern.sdk.rules.language.parsing import as_written
 
 _LEFT_MIN = 2 / 3
 """The hold yields when no more than this share of the winner's instances is left."""

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.http.operations
     import ssgovern.capabilities.rules.java.dormancy
     import ssgovern.capabilities.rules.java.serving
-    import ssgovern.capabilities.rules.language.items
     import ssgovern.capabilities.rules.quota.metrics
     import ssgovern.capabilities.rules.quota.native
     import ssgovern.capabilities.rules.quota.service
     import ssgovern.capabilities.rules.review
+    import ssgovern.sdk.rules.language.items
 
     here = ssgovern.capabilities.rules
 else:

@@ -14,14 +14,14 @@ from itertools import count
 from typing import Any, Literal, NamedTuple
 
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.rewriting import flow
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import ConsumerRule
-from ssgovern.capabilities.rules.language.parsing import parse_document, read_canonical
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import ConsumerRule
+from ssgovern.sdk.rules.language.parsing import parse_document, read_canonical
+from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 KEY_BYTES = 24
 _ID = slice(len("sha256:"), len("sha256:") + 8)

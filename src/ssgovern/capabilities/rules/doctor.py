@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.health.findings import Finding, found
 
 

@@ -8,13 +8,13 @@ from typing import NamedTuple
 from urllib.parse import parse_qsl
 
 from ssgovern.capabilities.rules.checking.warnings import labels_text
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.fields import declared_fields, kind_of, used_fields
-from ssgovern.capabilities.rules.language.reference import RuleDecision, decide
-from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.language.values import Field
 from ssgovern.model.instance import Instance
 from ssgovern.sdk.calls.outside import NO_RETRY, for_outside, has_own
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.fields import declared_fields, kind_of, used_fields
+from ssgovern.sdk.rules.language.reference import RuleDecision, decide
+from ssgovern.sdk.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.values import Field
 
 _WORDED = """
     to split sticky otherwise mirror.to mirror.share fault.share fault.delay fault.answer timeout

@@ -8,13 +8,13 @@ from dataclasses import replace
 from typing import NamedTuple
 from urllib.parse import parse_qsl, quote, unquote
 
-from ssgovern.capabilities.rules.enforcers.reports import gaps_of
 from ssgovern.capabilities.rules.explaining import ExplainedStep, Explanation, explain, limit_steps
-from ssgovern.capabilities.rules.language import entries as meaning
-from ssgovern.capabilities.rules.language.matching import compile_match
-from ssgovern.capabilities.rules.language.model import EntryRule, Match, Redirection, RuleSet
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model.instance import Instance
+from ssgovern.sdk.rules.enforcers.reports import gaps_of
+from ssgovern.sdk.rules.language import entries as meaning
+from ssgovern.sdk.rules.language.matching import compile_match
+from ssgovern.sdk.rules.language.model import EntryRule, Match, Redirection, RuleSet
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 _UNRESERVED = re.compile(meaning.NEEDLESS_ESCAPE)
 _AMBIGUOUS = "the gateway answers 400: a server may read this path as one that is guarded"

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from math import inf
 
-from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, LaneRule
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.matching import compile_labels, labels_of
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, LaneRule
 
 _FRESH_S = 5.0
 

@@ -13,17 +13,17 @@ from ssgovern.capabilities.configuration.review.changes import ItemChange, Revie
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.rules.checking import hazards, warnings
 from ssgovern.capabilities.rules.checking.documents import gained_keys
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
+from ssgovern.errors import NotFoundError
+from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     AlarmRule,
     EntryRule,
     RuleDocument,
 )
-from ssgovern.capabilities.rules.language.parsing import read_canonical
-from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
-from ssgovern.errors import NotFoundError
-from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _SWITCH_SHOWN_S = 86_400

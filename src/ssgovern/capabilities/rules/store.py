@@ -24,22 +24,6 @@ from ssgovern.capabilities.configuration.sdk.values import (
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
-from ssgovern.capabilities.rules.language.items import (
-    MARK,
-    DocumentName,
-    check_service,
-    item_group,
-    item_prefix,
-)
-from ssgovern.capabilities.rules.language.model import (
-    EVERY_SERVICE,
-    Rule,
-    RuleDocument,
-    RuleSet,
-)
-from ssgovern.capabilities.rules.language.parsing import read_canonical
-from ssgovern.capabilities.rules.language.request import PlainRequest
-from ssgovern.capabilities.rules.language.values import suggestion
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -49,6 +33,22 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.items import (
+    MARK,
+    DocumentName,
+    check_service,
+    item_group,
+    item_prefix,
+)
+from ssgovern.sdk.rules.language.model import (
+    EVERY_SERVICE,
+    Rule,
+    RuleDocument,
+    RuleSet,
+)
+from ssgovern.sdk.rules.language.parsing import read_canonical
+from ssgovern.sdk.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.values import suggestion
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -20,11 +20,11 @@ from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.rules.java.dubbo import MAPPING_GROUP
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.sites.copies import origin_of
 from ssgovern.capabilities.sites.sides import THIS_SITE, selects
 from ssgovern.capabilities.sites.status import first_names
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
+from ssgovern.sdk.rules.language.items import DocumentName
 
 HOME = "ssg-home"
 _REVIEW_STEPS = 10

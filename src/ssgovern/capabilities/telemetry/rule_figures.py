@@ -11,9 +11,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.java import gateway, sentinel
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.matching import compile_patterns, is_literal
 from ssgovern.capabilities.telemetry.rule_counts import (
     INBOUND,
     OTHER_RESOURCES,
@@ -22,6 +19,9 @@ from ssgovern.capabilities.telemetry.rule_counts import (
     by_step,
     summed,
 )
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.matching import compile_patterns, is_literal
 
 _COUNTED = model.SwitchRule, model.LimitRule, model.BreakerRule
 _FEIGN = re.compile(r"([A-Z]+):https?://([\w.-]+)(/[^*]*)")

@@ -14,11 +14,11 @@ from random import Random
 from typing import NamedTuple
 from zlib import crc32
 
-from ssgovern.capabilities.rules.language.matching import compile_key, labels_of, sticky_point
-from ssgovern.capabilities.rules.language.model import BalancePolicy
-from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.model import Instance
 from ssgovern.sdk.client.following.balancer import WeightedPool
+from ssgovern.sdk.rules.language.matching import compile_key, labels_of, sticky_point
+from ssgovern.sdk.rules.language.model import BalancePolicy
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 WARMUP_FLOOR = 0.1
 WARMUP_STEPS = 20

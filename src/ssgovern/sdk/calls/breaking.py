@@ -13,9 +13,9 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.matching import compile_match, compile_matched_pattern
-from ssgovern.capabilities.rules.language.model import BreakerRule
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.matching import compile_match, compile_matched_pattern
+from ssgovern.sdk.rules.language.model import BreakerRule
 
 SLICES = 10
 PROBE_PATIENCE_S = 30.0

@@ -15,8 +15,6 @@ from collections.abc import Sequence
 from math import floor, inf
 from typing import Literal, Protocol
 
-from ssgovern.capabilities.rules.language.matching import Predicate, always
-from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.calls import context as contexts
 from ssgovern.sdk.calls.balancing import REFUSAL_MEMORY, Upstream, ZonedPool
@@ -57,6 +55,8 @@ from ssgovern.sdk.calls.retry_after import retry_after_s
 from ssgovern.sdk.calls.routing import LaneMap, Selection
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX, span_of_call
+from ssgovern.sdk.rules.language.matching import Predicate, always
+from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 AttemptError = Literal["connect", "refused", "reset", "timeout"]
 """The ways in which an attempt can fail without a response.

@@ -21,10 +21,10 @@ from typing import NamedTuple, ParamSpec, TypeVar
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
-from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.spans import EndedCall
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.rules import limits as rule_limits
 
 P = ParamSpec("P")
 T = TypeVar("T")

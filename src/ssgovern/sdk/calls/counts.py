@@ -16,7 +16,7 @@ from math import floor, inf, log2
 from threading import RLock
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules import limits
+from ssgovern.sdk.rules import limits
 
 CALLER_SIDE = 1
 """A call as its caller saw it, with all its attempts."""

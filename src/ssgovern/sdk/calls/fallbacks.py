@@ -7,8 +7,8 @@ import logging
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from ssgovern.capabilities.rules.language.model import BreakerRule, RuleDocument, SwitchRule
-from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.sdk.rules.language.model import BreakerRule, RuleDocument, SwitchRule
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 Fallback = TypeVar("Fallback", bound=Callable[[RequestFacts], Any])
 

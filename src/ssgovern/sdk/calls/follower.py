@@ -16,7 +16,6 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from functools import partial
 
-from ssgovern.capabilities.rules.language.model import LimitRule, RuleSet
 from ssgovern.errors import ClosedError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.breaking import Circuit
@@ -35,6 +34,7 @@ from ssgovern.sdk.client.following.watch import ShardPattern, Watch
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
+from ssgovern.sdk.rules.language.model import LimitRule, RuleSet
 
 _logger = logging.getLogger("ssgovern.calls")
 

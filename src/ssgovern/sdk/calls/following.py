@@ -17,15 +17,6 @@ from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls, item_source
 from ssgovern.capabilities.configuration.sdk.following import ItemFollower
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.rules.enforcers.reports import REPORTED_BY_SDK
-from ssgovern.capabilities.rules.language.items import item_group, item_prefix
-from ssgovern.capabilities.rules.language.model import (
-    EVERY_SERVICE,
-    NO_RULES,
-    RuleDocument,
-    RuleSet,
-)
-from ssgovern.capabilities.rules.language.parsing import ReadDocument, read_canonical
 from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
@@ -33,6 +24,15 @@ from ssgovern.runtime.tasks import TaskGroup, cancelled
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.following.view import CompanionRevisions
 from ssgovern.sdk.client.following.watch import ShardPattern
+from ssgovern.sdk.rules.enforcers.reports import REPORTED_BY_SDK
+from ssgovern.sdk.rules.language.items import item_group, item_prefix
+from ssgovern.sdk.rules.language.model import (
+    EVERY_SERVICE,
+    NO_RULES,
+    RuleDocument,
+    RuleSet,
+)
+from ssgovern.sdk.rules.language.parsing import ReadDocument, read_canonical
 
 _logger = logging.getLogger("ssgovern.rules")
 

@@ -18,9 +18,6 @@ from random import Random
 from types import MappingProxyType
 from typing import Any
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language import roles
-from ssgovern.capabilities.rules.language.model import LaneRule
 from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
@@ -47,6 +44,9 @@ from ssgovern.sdk.calls.unknown import UnknownNames
 from ssgovern.sdk.client.capability import kept_with
 from ssgovern.sdk.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.sdk.client.registry import Registry, name_process
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language import roles
+from ssgovern.sdk.rules.language.model import LaneRule
 
 _logger = logging.getLogger("ssgovern.calls")
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import inf
 
-from ssgovern.capabilities.rules.language.model import NO_RULES, CannedAnswer, RuleSet
 from ssgovern.sdk.calls.context import (
     NO_LABELS,
     CallContext,
@@ -40,6 +39,7 @@ from ssgovern.sdk.calls.plans import (
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.spans import RELATED, span_of_call
+from ssgovern.sdk.rules.language.model import NO_RULES, CannedAnswer, RuleSet
 
 _TOO_LATE = CannedAnswer(status=504)
 

@@ -12,13 +12,13 @@ from dataclasses import replace
 from math import ceil, inf
 from typing import Protocol
 
-from ssgovern.capabilities.rules.language.matching import always
-from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.sdk.calls.limiting import Ticket
 from ssgovern.sdk.calls.plans import LimitPlan
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.warnings import shared_counter
+from ssgovern.sdk.rules.language.matching import always
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 LOG_EVERY_S = 60.0
 _EXAMINED_EVERY = 11

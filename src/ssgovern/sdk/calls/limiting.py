@@ -14,8 +14,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Protocol
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.model import AdaptivePolicy, LimitRule
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.model import AdaptivePolicy, LimitRule
 
 ADAPTIVE_START = 20
 ADAPTIVE_WINDOW_S = 0.1

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TypeVar
 
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     BreakerRule,
     RetryPolicy,

@@ -8,10 +8,10 @@ from typing import Protocol
 from urllib.parse import parse_qsl
 from weakref import WeakSet
 
-from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
-from ssgovern.capabilities.rules.language.model import LaneRule
 from ssgovern.model import Instance
 from ssgovern.sdk.client.connecting.introduction import RUN_LABELS_VARIABLE
+from ssgovern.sdk.rules.language.matching import compile_labels, labels_of
+from ssgovern.sdk.rules.language.model import LaneRule
 
 
 class Serving(Protocol):

@@ -16,9 +16,14 @@ from itertools import accumulate
 from math import inf
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.calls.limiting import Bulkhead, Limiter, RateLimiter
+from ssgovern.sdk.calls.outside import NO_RETRY
+from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
+from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.matching import (
     Predicate,
     ValueTest,
     compile_key,
@@ -27,12 +32,7 @@ from ssgovern.capabilities.rules.language.matching import (
     compile_patterns,
     sticky_point,
 )
-from ssgovern.capabilities.rules.language.request import RequestFacts
-from ssgovern.sdk.calls.breaking import statuses_of
-from ssgovern.sdk.calls.limiting import Bulkhead, Limiter, RateLimiter
-from ssgovern.sdk.calls.outside import NO_RETRY
-from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
-from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 DEFAULT_CALL = model.CallRule(document="default", name="call")
 DEFAULT_OUTSIDE_CALL = model.CallRule(document="default", name="call", retry=NO_RETRY)

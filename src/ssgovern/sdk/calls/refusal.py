@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.rules.language.model import CannedAnswer, Rule
 from ssgovern.errors import (
     BreakerOpenError,
     CallLimitedError,
@@ -14,6 +13,7 @@ from ssgovern.errors import (
     SsGovernError,
     SwitchedOffError,
 )
+from ssgovern.sdk.rules.language.model import CannedAnswer, Rule
 
 RefusalKind = Literal["switch", "limit", "breaker", "fault", "lane", "route", "empty", "deadline"]
 

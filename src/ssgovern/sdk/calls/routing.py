@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
-from ssgovern.capabilities.rules.language.matching import compile_labels
-from ssgovern.capabilities.rules.language.model import LaneRule
-from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.sdk.calls.balancing import Upstream, ZonedPool
 from ssgovern.sdk.calls.plans import Destination
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
 from ssgovern.sdk.client.following.balancer import lacks_only_health
+from ssgovern.sdk.rules.language.matching import compile_labels
+from ssgovern.sdk.rules.language.model import LaneRule
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 
 @dataclass(frozen=True, slots=True)

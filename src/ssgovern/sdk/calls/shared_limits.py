@@ -22,17 +22,17 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.bucket import CallVerdict, CounterState, GrantedShare
-from ssgovern.capabilities.rules.quota.estimates import CounterEstimate, CounterEstimates
-from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.limiting import RateLimiter, Ticket
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.model import LimitRule
+from ssgovern.sdk.rules.quota.bucket import CallVerdict, CounterState, GrantedShare
+from ssgovern.sdk.rules.quota.estimates import CounterEstimate, CounterEstimates
+from ssgovern.sdk.rules.quota.share_bucket import ShareBucket
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import quota_pb2
 

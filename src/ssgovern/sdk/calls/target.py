@@ -18,8 +18,6 @@ from ssl import SSLContext
 from typing import Protocol
 from weakref import WeakValueDictionary
 
-from ssgovern.capabilities.rules.language.matching import Predicate
-from ssgovern.capabilities.rules.language.model import NO_RULES, BreakerRule, RuleSet
 from ssgovern.model import Instance
 from ssgovern.sdk.calls import plans
 from ssgovern.sdk.calls.balancing import Upstream, ZonedPool
@@ -36,6 +34,8 @@ from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
 from ssgovern.sdk.calls.routing import LaneMap, Selection
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.warnings import standing_in
+from ssgovern.sdk.rules.language.matching import Predicate
+from ssgovern.sdk.rules.language.model import NO_RULES, BreakerRule, RuleSet
 
 RETRY_WINDOW_S = 10.0
 _SELECTIONS_MAX = 1024

@@ -16,13 +16,13 @@ from concurrent.futures import Future, wait
 from difflib import get_close_matches
 from functools import partial
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.calls.context import monotonic_s
 from ssgovern.sdk.calls.link import RegistryLink
 from ssgovern.sdk.calls.names import GROUP_SEPARATOR, CalledName, parse_name
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules import limits
 
 _logger = logging.getLogger("ssgovern.calls")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ssgovern.capabilities.rules.language.matching import compile_key
-from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.model.hosts import address_in
+from ssgovern.sdk.rules.language.matching import compile_key
+from ssgovern.sdk.rules.language.model import LimitRule
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 _HOPS_MAX = 16
 

@@ -24,7 +24,6 @@ from aiohttp.http import StreamWriter
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
@@ -41,6 +40,7 @@ from ssgovern.sdk.hooks.exchange import (
 from ssgovern.sdk.hooks.facts import joined
 from ssgovern.sdk.hooks.probe_tls import probe_context
 from ssgovern.sdk.hooks.proxies import warn_of_proxy
+from ssgovern.sdk.rules.language.model import CannedAnswer, ConnectionPolicy
 
 _REPEATED = (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError)
 """The errors after which aiohttp would retry a request by itself, bypassing our retry budget."""

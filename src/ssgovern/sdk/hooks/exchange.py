@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
 
-from ssgovern.capabilities.rules.language.model import CannedAnswer
 from ssgovern.sdk.hooks.declared.encoding import as_json
 from ssgovern.sdk.hooks.facts import LazyFacts
+from ssgovern.sdk.rules.language.model import CannedAnswer
 
 if TYPE_CHECKING:
     from ssgovern import blocking

@@ -12,7 +12,6 @@ from time import monotonic
 from types import ModuleType
 from typing import Any
 
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
@@ -27,6 +26,7 @@ from ssgovern.sdk.hooks.exchange import (
 from ssgovern.sdk.hooks.facts import raw_header
 from ssgovern.sdk.hooks.httpx_transports import HttpxTransports
 from ssgovern.sdk.hooks.pools import DEFAULT_POLICY, InstancePool
+from ssgovern.sdk.rules.language.model import CannedAnswer, ConnectionPolicy
 
 ROUTE = "ssgovern.route"
 """The key of the request extension in which a caller gives the path's template."""

@@ -16,10 +16,10 @@ from operator import methodcaller
 from types import ModuleType
 from typing import Any
 
-from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.hooks.pools import InstancePool, InstancePools
 from ssgovern.sdk.hooks.proxies import warn_of_proxy
+from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 _CONNECTING = ("app", "http1", "http2", "limits", "mounts", "proxies", "proxy", "transport")
 """The options that configure connections. `app` and `proxies` exist only before httpx 0.28."""

@@ -18,9 +18,9 @@ from collections.abc import Callable, Container
 from contextvars import Context
 from typing import Any, Generic, TypeVar
 
-from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 Pool = TypeVar("Pool")
 

@@ -18,7 +18,6 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 from requests.utils import DEFAULT_CA_BUNDLE_PATH, select_proxy
 from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
@@ -41,6 +40,7 @@ from ssgovern.sdk.hooks.requests_pools import (
     instance_manager,
     make_aimable,
 )
+from ssgovern.sdk.rules.language.model import CannedAnswer, ConnectionPolicy
 
 _LEAST_S = 0.001
 """The shortest time-out that is passed to urllib3, which rejects a time-out of zero."""

@@ -16,8 +16,8 @@ from weakref import WeakKeyDictionary
 import urllib3
 from requests.adapters import DEFAULT_POOLSIZE, HTTPAdapter
 
-from ssgovern.capabilities.rules.language.model import ConnectionPolicy
 from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 
 class Aim(NamedTuple):

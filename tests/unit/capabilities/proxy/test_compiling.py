@@ -15,10 +15,10 @@ from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.conditions import ROUTES_MAX, route_matches
 from ssgovern.capabilities.proxy.xds.encoding import TableEncoder, encode_message, message_class
 from ssgovern.capabilities.proxy.xds.resources import ResourceKind
-from ssgovern.capabilities.rules.language.model import NO_RULES, CallRule, ConnectionPolicy, Match
-from ssgovern.capabilities.rules.language.re2 import numbers, over_bytes
-from ssgovern.capabilities.rules.language.reference import fits_pattern
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.model import NO_RULES, CallRule, ConnectionPolicy, Match
+from ssgovern.sdk.rules.language.re2 import numbers, over_bytes
+from ssgovern.sdk.rules.language.reference import fits_pattern
 
 V1, V2 = (Instance(v, "10.0.0.1", port, version=v) for port, v in ((1, "v1"), (2, "v2")))
 CANARY = "[{split: [{to: {version: v1}, weight: 9}, {to: {version: v2}, weight: 1}]}]"

@@ -10,8 +10,8 @@ from support.compiled_rules import GATEWAY
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.reporting import statistics
 from ssgovern.capabilities.proxy.reporting.counting import Called, ProxyTally, routes_by_cluster
-from ssgovern.capabilities.rules.language.model import NO_RULES
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.model import NO_RULES
 
 V1, V2 = (Instance(v, "::1", port, version=v) for port, v in ((1, "v1"), (2, "v2")))
 

@@ -20,10 +20,10 @@ from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rollouts.tally import Baseline, Calls
 from ssgovern.capabilities.rollouts.transitions import Seen
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
-from ssgovern.capabilities.rules.language.matching import compile_labels, labels_of
-from ssgovern.capabilities.rules.language.model import RouteRule
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
+from ssgovern.sdk.rules.language.matching import compile_labels, labels_of
+from ssgovern.sdk.rules.language.model import RouteRule
 
 WELL, FAILING = Calls(500, 0, {20.0: 500}), Calls(500, 400, {20.0: 500})
 

@@ -10,7 +10,7 @@ import pytest
 from support.call_vectors import text_of_vectors
 
 from ssgovern.capabilities.polling import bodies
-from ssgovern.capabilities.rules.language.model import Match
+from ssgovern.sdk.rules.language.model import Match
 
 FILE = Path(__file__).parents[3] / "vectors" / "calls.json"
 

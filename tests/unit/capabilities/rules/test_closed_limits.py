@@ -5,9 +5,9 @@ from __future__ import annotations
 from support.call_cores import Ruled, text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.enforcers.sdk import features_of
 from ssgovern.capabilities.rules.explaining import explain, request_from
-from ssgovern.capabilities.rules.language.model import RuleSet
+from ssgovern.sdk.rules.enforcers.sdk import features_of
+from ssgovern.sdk.rules.language.model import RuleSet
 
 CLOSED = "{name: closed, match: {path: '/export/{id}'}, concurrency: 0}"
 

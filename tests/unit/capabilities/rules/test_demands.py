@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.takeovers import takeover
-from ssgovern.capabilities.rules.language.entries import entries_at
-from ssgovern.capabilities.rules.language.matching import compile_match
-from ssgovern.capabilities.rules.language.model import EntryRule, RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.rules.language.entries import entries_at
+from ssgovern.sdk.rules.language.matching import compile_match
+from ssgovern.sdk.rules.language.model import EntryRule, RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 ITEM = ServiceKey("prod", "default", "@gateway/ssg-rules.entry.shop.yaml")
 RIVAL = ITEM._replace(service="@gateway/ssg-rules.entry.pay.yaml")

@@ -12,12 +12,12 @@ from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.judging import sentinel_items, verdicts_on
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus, Shortfall
 from ssgovern.capabilities.rules.enforcement.wording import CAUSES
-from ssgovern.capabilities.rules.enforcers.reports import reported_by, reported_by_poller
-from ssgovern.capabilities.rules.enforcers.sdk import KNOWN_FEATURES
-from ssgovern.capabilities.rules.language import roles
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.model import Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.enforcers.reports import reported_by, reported_by_poller
+from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES
+from ssgovern.sdk.rules.language import roles
+from ssgovern.sdk.rules.language.model import RuleSet
 
 A, B = Instance("a", "10.0.0.1", 80), Instance("b", "10.0.0.2", 80)
 SPRING = {"preserved.register.source": "SPRING_CLOUD"}

@@ -9,10 +9,10 @@ import pytest
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.capabilities.rules.checking.warnings import of_document
-from ssgovern.capabilities.rules.enforcers.sdk import features_of
-from ssgovern.capabilities.rules.language.model import ALWAYS, Match, RuleSet
-from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.enforcers.sdk import features_of
+from ssgovern.sdk.rules.language.model import ALWAYS, Match, RuleSet
+from ssgovern.sdk.rules.language.parsing import read_canonical
 
 HEAD = "kind: entry\nservice: gateway\n"
 SHOP = f"""{HEAD}part: shop

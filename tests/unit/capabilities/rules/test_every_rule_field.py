@@ -15,11 +15,11 @@ from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.console import forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, RuleField
 from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS, sentence
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.alarm_conditions import METRICS
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.parsing import parse_document
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.alarm_conditions import METRICS
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.parsing import parse_document
 from ssgovern.server.api.http.console.texts import TEXTS
 
 COMMON = 'name: a, note: "two\\nlines", on: No, until: 2099-01-15, order: 3'

@@ -13,9 +13,9 @@ from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.importers import spring_cloud_gateway, zuul
 from ssgovern.capabilities.rules.importers.conversion import convert
-from ssgovern.capabilities.rules.language.reference import holds
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.reference import holds
 
 ROUTES = "spring.cloud.gateway.routes:\n"
 REST = "- {id: rest, uri: 'lb://web', predicates: ['Path=/**']}\n"

@@ -14,9 +14,9 @@ from ssgovern.capabilities.rules.importers import istio, polaris, sentinel
 from ssgovern.capabilities.rules.importers.conversion import Converted, convert
 from ssgovern.capabilities.rules.java import sentinel as serving
 from ssgovern.capabilities.rules.java.checking import left_out
-from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.reference import holds
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.reference import holds
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 
 def documents(found: Converted) -> list[RuleDocument]:

@@ -9,15 +9,15 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.overlap import covers
-from ssgovern.capabilities.rules.enforcers.sdk import features_of
 from ssgovern.capabilities.rules.java import sentinel
 from ssgovern.capabilities.rules.java.checking import left_out
-from ssgovern.capabilities.rules.language.matching import compile_match, compile_matched_pattern
-from ssgovern.capabilities.rules.language.model import Match, RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.parsing import read_canonical
-from ssgovern.capabilities.rules.language.reference import holds
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.enforcers.sdk import features_of
+from ssgovern.sdk.rules.language.matching import compile_match, compile_matched_pattern
+from ssgovern.sdk.rules.language.model import Match, RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.parsing import read_canonical
+from ssgovern.sdk.rules.language.reference import holds
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 
 def limit(match: str) -> RuleDocument:

@@ -19,12 +19,12 @@ from ssgovern.capabilities.rules.commands.rules import check
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
-from ssgovern.capabilities.rules.enforcers.reports import ENFORCERS, gaps_of, reported_by
-from ssgovern.capabilities.rules.language.fields import declared_fields, field_at
-from ssgovern.capabilities.rules.language.values import Field, duration
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.rules.enforcers.reports import ENFORCERS, gaps_of, reported_by
+from ssgovern.sdk.rules.language.fields import declared_fields, field_at
+from ssgovern.sdk.rules.language.values import Field, duration
 from ssgovern.sim.world.runtime import SimRuntime
 
 SPLIT = "split: [{to: {v: 1}, weight: 1}, {to: {v: 2}, weight: 1}]"

@@ -19,10 +19,10 @@ from ssgovern.capabilities.rules.console.rows import follower_rows, written_rule
 from ssgovern.capabilities.rules.enforcement.followers import (
     RuleFollower,
 )
-from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.language.parsing import as_written
 from ssgovern.server.api.http.console.error_texts import fault
 
 HEAD = "kind: limit\nservice: a\n"

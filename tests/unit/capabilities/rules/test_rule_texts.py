@@ -11,14 +11,14 @@ from random import Random
 
 import pytest
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.commands.files import read_documents
 from ssgovern.capabilities.rules.importers import istio, sentinel
 from ssgovern.capabilities.rules.importers.conversion import convert
-from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.parsing import read_canonical
 
 EXPORTS = Path(__file__).parent / "exports"
 DOCS = Path(__file__).parents[4] / "docs"

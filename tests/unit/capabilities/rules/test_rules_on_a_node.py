@@ -22,7 +22,6 @@ from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
     unable_clients,
 )
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
@@ -32,6 +31,7 @@ from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.pairing import HOLD_S
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.rules.language.model import RuleSet
 from ssgovern.server.service import push
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.worker_queue import WorkerQueue

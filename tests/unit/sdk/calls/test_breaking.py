@@ -7,7 +7,6 @@ from random import Random
 import pytest
 from support.call_cores import Ruled, instance, plant
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.errors import BreakerOpenError
 from ssgovern.sdk.calls.breaking import (
     PROBE_PATIENCE_S,
@@ -17,6 +16,7 @@ from ssgovern.sdk.calls.breaking import (
 )
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.target import CallTarget
+from ssgovern.sdk.rules import limits
 
 SEEDS = 30
 RULE = (

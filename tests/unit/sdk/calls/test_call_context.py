@@ -13,7 +13,6 @@ from opentelemetry import trace
 from support.call_cores import Ruled
 from support.marks import sampled
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.context import (
     CARRIED,
@@ -26,6 +25,7 @@ from ssgovern.sdk.calls.context import (
     time_left,
 )
 from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.rules import limits
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 PARENT = f"00-{TRACE}-{SPAN}-01"

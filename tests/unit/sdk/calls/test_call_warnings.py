@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.call_cores import Ruled, instance
 
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,12 @@ import pytest
 from support.call_cores import WALL_S, Ruled, text_of
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.calls.names import parse_name, services_by_host
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.calls.unknown import unknown_text
+from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
 
 HOST = "api.pay.example"
 

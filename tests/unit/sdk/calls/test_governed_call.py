@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from support.call_cores import Ruled, instance
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SwitchedOffError
 from ssgovern.sdk.calls import counts
 from ssgovern.sdk.calls.context import CURRENT
 from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.rules import limits
 
 NO_EJECTION = "{never-more-than: 0%}"
 

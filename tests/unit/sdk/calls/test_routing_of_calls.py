@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 from support.call_cores import WALL_S, Ruled, instance
 from support.marks import sampled
 
-from ssgovern.capabilities.rules.language import model
 from ssgovern.errors import NoInstanceError
 from ssgovern.model import Status
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.context import CURRENT, lane
+from ssgovern.sdk.rules.language import model
 
 VERSIONS = [instance("a", version="v1"), instance("b", version="v2")]
 SPLIT = "split: [{to: {version: v1}, weight: %d}, {to: {version: v2}, weight: %d}]"

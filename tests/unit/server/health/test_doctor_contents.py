@@ -13,12 +13,12 @@ from support.health_reports import DAY_MS, NOW_MS
 from ssgovern.capabilities.rollouts import doctor as rollouts
 from ssgovern.capabilities.rollouts.bodies import RolloutList
 from ssgovern.capabilities.rules import doctor as rules
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.sites import doctor as sites
 from ssgovern.capabilities.sites.status import LinkReport
 from ssgovern.capabilities.transactions import doctor as transactions
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit
+from ssgovern.sdk.rules.language.items import DocumentName
 
 
 def said(check: DoctorCheck, registry: Mock) -> list[str]:

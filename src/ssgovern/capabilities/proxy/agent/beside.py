@@ -19,11 +19,11 @@ from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.envoy.trust import write_trust
-from ssgovern.capabilities.rules.enforcers.reports import reported_by
-from ssgovern.capabilities.rules.language import roles
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.enforcers.reports import reported_by
+from ssgovern.sdk.rules.language import roles
 
 __all__ = ["InboundPort", "ServedPlace", "SidecarPlan", "SidecarPorts", "agent_for"]
 

@@ -16,8 +16,8 @@ from ssgovern.capabilities.proxy.entries.gateway import (
 )
 from ssgovern.capabilities.proxy.reporting.settings import counted_by_entry, traced
 from ssgovern.capabilities.proxy.xds.resources import keyed
-from ssgovern.capabilities.rules.language.model import ForwardAddress, RuleSet
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language.model import ForwardAddress, RuleSet
 
 
 class GatewayLayout:

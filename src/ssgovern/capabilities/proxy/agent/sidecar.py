@@ -17,10 +17,10 @@ from ssgovern.capabilities.proxy.agent.sidecar_resources import (
 from ssgovern.capabilities.proxy.agent.steering import Composition, Steering
 from ssgovern.capabilities.proxy.compiling.compiler import grpc_listener
 from ssgovern.capabilities.proxy.xds.resources import keyed
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.sdk.calls.follower import FIRST_LIST_OF_HOST_S, FIRST_LIST_S
 from ssgovern.sdk.calls.names import parse_name
 from ssgovern.sdk.calls.outside import has_own
+from ssgovern.sdk.rules.language.model import RuleSet
 
 NAMES_MAX = 2_000
 """Beyond this, the oldest name is forgotten, and learned again by its next call."""

@@ -18,7 +18,7 @@ from ssgovern.capabilities.proxy.compiling.warnings import cut_response_log
 from ssgovern.capabilities.proxy.envoy.bootstrap import pipe_cluster
 from ssgovern.capabilities.proxy.reporting.settings import traced
 from ssgovern.capabilities.proxy.xds.resources import ADS, Json, Resources, keyed
-from ssgovern.capabilities.rules.language.model import ConnectionPolicy
+from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 _OUTSIDE, _LEARN, _PROGRAM, _ITSELF = "ssg-outside", "ssg-learn", "ssg-program", "ssg-itself"
 _ALL = {"prefix": "/"}

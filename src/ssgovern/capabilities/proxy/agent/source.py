@@ -15,7 +15,6 @@ from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.proxy.agent.hosts import HostNames, UnresolvedNames
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
@@ -27,6 +26,7 @@ from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
+from ssgovern.sdk.rules.language.model import RuleSet
 
 SourceForm = Literal["own", "callee", "host"]
 """The proxy's own service, of which only rules matter; a called service; or a name that is most

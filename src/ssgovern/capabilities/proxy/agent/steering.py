@@ -27,10 +27,10 @@ from ssgovern.capabilities.proxy.compiling.model import CompiledGuard, CompiledS
 from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.xds.resources import Json, ResourceKey, Resources, keyed
 from ssgovern.capabilities.proxy.xds.server import AdsServer
-from ssgovern.capabilities.rules.language.model import NO_RULES, RuleSet
 from ssgovern.model import Instance
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.warnings import standing_in
+from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
 
 PATIENCE_S = 5.0
 _BATCH_S = 0.5

@@ -23,8 +23,6 @@ from ssgovern.capabilities.proxy.envoy.binary import find_envoy
 from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory, held_in_turn
 from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
 from ssgovern.capabilities.proxy.envoy.trust import write_trust
-from ssgovern.capabilities.rules.enforcers.reports import reported_by
-from ssgovern.capabilities.rules.language.items import check_service
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.run.lifetime import StopSignals, announcer, first
@@ -34,6 +32,8 @@ from ssgovern.model.hosts import network_in
 from ssgovern.runtime.container import describe_probe
 from ssgovern.sdk.calls.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.enforcers.reports import reported_by
+from ssgovern.sdk.rules.language.items import check_service
 
 _TLS_PORT = 8443
 _ASK_S = 5.0

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from ssgovern.capabilities.proxy.compiling.model import Resource
-from ssgovern.capabilities.rules.language.model import CannedAnswer, RuleSet
-from ssgovern.capabilities.rules.language.re2 import PROGRAM_MAX, program_size
+from ssgovern.sdk.rules.language.model import CannedAnswer, RuleSet
+from ssgovern.sdk.rules.language.re2 import PROGRAM_MAX, program_size
 
 HEADERS_MAX = 1_000
 """Envoy also limits each to 16 KiB, which no text of a rule can reach."""

@@ -17,8 +17,8 @@ from ssgovern.capabilities.proxy.compiling.conditions import (
     header_fits,
 )
 from ssgovern.capabilities.proxy.compiling.model import digest
-from ssgovern.capabilities.rules.language.items import BROWSER_STEP
-from ssgovern.capabilities.rules.language.model import RouteRule, SplitSide
+from ssgovern.sdk.rules.language.items import BROWSER_STEP
+from ssgovern.sdk.rules.language.model import RouteRule, SplitSide
 
 _COOKIE = "ssg-version-"
 _PAGE_LOAD = header_fits("accept", ("~.*text/html.*",))

@@ -22,8 +22,6 @@ from ssgovern.capabilities.proxy.compiling.model import (
     extension,
 )
 from ssgovern.capabilities.proxy.xds.resources import ADS
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import parse_address
 from ssgovern.model import Instance
 from ssgovern.model.hosts import Address, without_brackets
 from ssgovern.model.instance import version_of
@@ -31,6 +29,8 @@ from ssgovern.sdk.calls.balancing import NEAR_INSTANCES_MIN, WARMUP_FLOOR, Upstr
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION, Destination
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.routing import LaneMap
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.matching import parse_address
 
 RETRIES_AT_ONCE_MIN = 16
 """Envoy's budget bounds the retries in progress, and also those after a failure to connect."""

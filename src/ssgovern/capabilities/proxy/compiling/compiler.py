@@ -48,12 +48,12 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.compiling.proxyless import fault_filter, grpc_listener, grpc_routes
 from ssgovern.capabilities.proxy.compiling.routes import EnvoyRoutes, RouteList, entrances_at
-from ssgovern.capabilities.rules.enforcers.reports import gaps_of
-from ssgovern.capabilities.rules.language.model import Rule, RuleSet
-from ssgovern.capabilities.rules.limits import RULE_DOCUMENT_BYTES_MAX
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.context import CallerIdentity, write_labels
 from ssgovern.sdk.calls.plans import labels_read_by_callee
+from ssgovern.sdk.rules.enforcers.reports import gaps_of
+from ssgovern.sdk.rules.language.model import Rule, RuleSet
+from ssgovern.sdk.rules.limits import RULE_DOCUMENT_BYTES_MAX
 
 __all__ = ["RETRIED_BODY_BYTES_MAX", "TABLE", "RuleCompiler", "grpc_listener"]
 

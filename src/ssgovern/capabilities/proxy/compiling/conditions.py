@@ -13,11 +13,11 @@ from functools import partial
 from typing import Literal, NamedTuple, TypeAlias
 
 from ssgovern.capabilities.proxy.compiling.model import Resource
-from ssgovern.capabilities.rules.language import matching, raw_values
-from ssgovern.capabilities.rules.language.model import CannedAnswer, Match, Patterns
-from ssgovern.capabilities.rules.language.re2 import ROUTES_MAX as ROUTES_MAX
-from ssgovern.capabilities.rules.language.re2 import numbers, over_bytes
 from ssgovern.model.hosts import network_in
+from ssgovern.sdk.rules.language import matching, raw_values
+from ssgovern.sdk.rules.language.model import CannedAnswer, Match, Patterns
+from ssgovern.sdk.rules.language.re2 import ROUTES_MAX as ROUTES_MAX
+from ssgovern.sdk.rules.language.re2 import numbers, over_bytes
 
 PATH_HEADER = "ssg-path"
 """The header in which `route_matches` expects the path without its query."""

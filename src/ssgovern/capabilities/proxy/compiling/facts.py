@@ -18,8 +18,8 @@ from ssgovern.capabilities.proxy.compiling.conditions import (
     header_of,
 )
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity, Resource, digest, extension
-from ssgovern.capabilities.rules.language.matching import compile_patterns
-from ssgovern.capabilities.rules.language.model import Key, Match, Patterns
+from ssgovern.sdk.rules.language.matching import compile_patterns
+from ssgovern.sdk.rules.language.model import Key, Match, Patterns
 
 CALLEE_FACTS, OWN_FACTS = "ssg-facts", "ssg-own-facts"
 """The filters that run the script: for the called service's rules, and for the proxy's own."""

@@ -30,10 +30,10 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.compiling.warnings import warning_filter
 from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
-from ssgovern.capabilities.rules.enforcers.envoy import ENVOY_STATUSES
-from ssgovern.capabilities.rules.language.model import LimitRule, Rate, Rule
-from ssgovern.capabilities.rules.limits import LIMIT_KEYS_MAX
 from ssgovern.sdk.calls.warnings import lacking_key
+from ssgovern.sdk.rules.enforcers.envoy import ENVOY_STATUSES
+from ssgovern.sdk.rules.language.model import LimitRule, Rate, Rule
+from ssgovern.sdk.rules.limits import LIMIT_KEYS_MAX
 
 Stage = Literal["keyed", "plain", "shared"]
 STAGES: tuple[Stage, ...] = ("keyed", "plain", "shared")

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.rules.enforcers.reports import ProxyKind
-from ssgovern.capabilities.rules.language.model import LimitRule
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.enforcers.reports import ProxyKind
+from ssgovern.sdk.rules.language.model import LimitRule
 
 Resource = dict[str, Any]
 HEADERS_KIB_DEFAULT = 60

@@ -15,8 +15,8 @@ from ssgovern.capabilities.proxy.compiling.conditions import Condition, HeaderTe
 from ssgovern.capabilities.proxy.compiling.facts import Facts, known_to
 from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity, Resource, duration, extension
 from ssgovern.capabilities.proxy.xds.resources import ADS
-from ssgovern.capabilities.rules.language import model
 from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.rules.language import model
 
 _CODES = {400: 3, 401: 16, 403: 7, 404: 5, 409: 10, 429: 8, 499: 1, 500: 13, 501: 12, 504: 4}
 """The gRPC code of a status, as in the SDK's `code_of`."""

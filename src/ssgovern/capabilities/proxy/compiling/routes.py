@@ -29,11 +29,11 @@ from ssgovern.capabilities.proxy.compiling.conditions import (
 )
 from ssgovern.capabilities.proxy.compiling.facts import Facts
 from ssgovern.capabilities.proxy.compiling.model import Resource, digest, duration, extension
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import compile_patterns, split_negated
 from ssgovern.sdk.calls.breaking import statuses_of
 from ssgovern.sdk.calls.context import XID_HEADERS
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.matching import compile_patterns, split_negated
 
 _R = TypeVar("_R", bound=model.Rule)
 

@@ -16,9 +16,6 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import RuleRow, rule_rows
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import GATEWAY_KINDS, ConsumerRule, EntryRule
-from ssgovern.capabilities.rules.limits import ROUTE_CHARS_MAX
 from ssgovern.capabilities.telemetry.answers import NamedCalls
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
@@ -26,6 +23,9 @@ from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import GATEWAY_KINDS, ConsumerRule, EntryRule
+from ssgovern.sdk.rules.limits import ROUTE_CHARS_MAX
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, table_query_of
 from ssgovern.server.api.http.console.rendering import View, part, wrapped
 from ssgovern.server.api.http.console.site import Site, action_response, html

@@ -24,10 +24,10 @@ from ssgovern.capabilities.proxy.compiling.model import (
 )
 from ssgovern.capabilities.proxy.entries.credentials import Credentials, key_set_of
 from ssgovern.capabilities.proxy.entries.forwarding import affinity_settings, callee_of
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.entries import captures_of, encoded_path, header_value_of
-from ssgovern.capabilities.rules.language.matching import WILDCARD, spans_segments
 from ssgovern.model.hosts import MAPPED, network_in
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.entries import captures_of, encoded_path, header_value_of
+from ssgovern.sdk.rules.language.matching import WILDCARD, spans_segments
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"

@@ -23,9 +23,9 @@ from typing import Any, NamedTuple
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from ssgovern.capabilities.rules.language.model import JwtCheck, RuleSet
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.rules.language.model import JwtCheck, RuleSet
 
 _logger = logging.getLogger("ssgovern.gateway")
 

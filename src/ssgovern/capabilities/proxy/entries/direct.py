@@ -13,9 +13,9 @@ from dataclasses import fields
 from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, header_option
 from ssgovern.capabilities.proxy.compiling.model import DISABLED, CompiledService, Resource, digest
 from ssgovern.capabilities.proxy.entries.admitting import SCRIPT
-from ssgovern.capabilities.rules.language import entries as meaning
-from ssgovern.capabilities.rules.language.model import EntryRule
 from ssgovern.sdk.calls.context import XID_HEADERS
+from ssgovern.sdk.rules.language import entries as meaning
+from ssgovern.sdk.rules.language.model import EntryRule
 
 ROUTES_MAX = 128
 """In one table. Envoy tries routes one by one, so more would slow down all later entries."""

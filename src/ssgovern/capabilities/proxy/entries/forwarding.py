@@ -11,9 +11,9 @@ from dataclasses import replace
 
 from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, Resource, digest, extension
-from ssgovern.capabilities.rules.language.model import NO_RULES, EntryRule
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.plans import DEFAULT_CALL
+from ssgovern.sdk.rules.language.model import NO_RULES, EntryRule
 
 NOWHERE = {"cluster": "ssg-closed"}
 """Envoy answers 503 for a cluster that does not exist. It would skip CORS for a fixed answer."""

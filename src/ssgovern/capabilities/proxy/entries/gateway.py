@@ -45,8 +45,8 @@ from ssgovern.capabilities.proxy.entries.listeners import (
     listeners_of,
 )
 from ssgovern.capabilities.rules.checking.expressions import literal_start
-from ssgovern.capabilities.rules.language import entries as meaning
-from ssgovern.capabilities.rules.language.model import ALWAYS, EntryRule, Match, RuleSet, matches_of
+from ssgovern.sdk.rules.language import entries as meaning
+from ssgovern.sdk.rules.language.model import ALWAYS, EntryRule, Match, RuleSet, matches_of
 
 __all__ = ["GatewayOptions", "GatewayResources", "compile_gateway", "services_named"]
 

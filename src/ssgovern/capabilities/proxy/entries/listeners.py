@@ -20,7 +20,7 @@ from ssgovern.capabilities.proxy.compiling.warnings import cut_response_log, war
 from ssgovern.capabilities.proxy.entries import admitting
 from ssgovern.capabilities.proxy.entries.error_pages import ErrorPage, local_replies
 from ssgovern.capabilities.proxy.xds.resources import ADS, AGENT_CLUSTER
-from ssgovern.capabilities.rules.language.entries import FORGEABLE
+from ssgovern.sdk.rules.language.entries import FORGEABLE
 
 TABLE_NAME = "gateway"
 HOST_HEADER = "ssg-to"

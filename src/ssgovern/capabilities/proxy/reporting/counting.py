@@ -14,7 +14,6 @@ from typing import NamedTuple, TypeVar
 
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, Series, digest
 from ssgovern.capabilities.proxy.reporting.statistics import Abandoned, Hosts, Responses, cell_of
-from ssgovern.capabilities.rules.limits import ROUTE_CHARS_MAX
 from ssgovern.model import Instance, instance_id
 from ssgovern.model.hosts import folded
 from ssgovern.model.instance import version_of
@@ -30,6 +29,7 @@ from ssgovern.sdk.calls.counts import (
     SeriesKey,
 )
 from ssgovern.sdk.calls.state import CalledInstance
+from ssgovern.sdk.rules.limits import ROUTE_CHARS_MAX
 
 _K = TypeVar("_K")
 _FAILED, _GOOD = 5, 2

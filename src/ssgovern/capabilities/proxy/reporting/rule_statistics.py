@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.proxy.compiling.limits import ARRIVING
 from ssgovern.capabilities.proxy.reporting.counting import divided
-from ssgovern.capabilities.rules.language.model import LimitRule, Rule
+from ssgovern.sdk.rules.language.model import LimitRule, Rule
 
 Outcome = Literal["passed", "refused"]
 

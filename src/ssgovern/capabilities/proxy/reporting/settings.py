@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from ssgovern.capabilities.proxy.compiling.model import CompiledService, Resource, digest, extension
 from ssgovern.capabilities.proxy.xds.resources import AGENT_CLUSTER
-from ssgovern.capabilities.rules.language.model import EntryRule
+from ssgovern.sdk.rules.language.model import EntryRule
 
 ENTRY_HEADER, CALLER_HEADER = "ssg-entry", "ssg-caller"
 _TRACING: Resource = {

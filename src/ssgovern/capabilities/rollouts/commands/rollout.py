@@ -14,7 +14,6 @@ from ssgovern.capabilities.configuration.commands.text import read_text
 from ssgovern.capabilities.configuration.sdk.values import Audience
 from ssgovern.capabilities.rollouts.signs import SignName
 from ssgovern.capabilities.rollouts.spelling import read_steps
-from ssgovern.capabilities.rules.language import values
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
@@ -22,6 +21,7 @@ from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language import values
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.rollouts.commands.following import RolloutClient

@@ -14,11 +14,11 @@ from ssgovern.capabilities.rollouts.http import operations_for
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rollouts.spelling import read_steps
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration
 from ssgovern.server.api.http.console.calls import (
     ConsoleCall,
     form_of,

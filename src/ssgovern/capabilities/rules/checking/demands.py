@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from ssgovern.capabilities.rules.checking.takeovers import takeover
-from ssgovern.capabilities.rules.language.entries import ANY_HOST
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.matching import split_negated
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.model import Demand, ServiceKey
+from ssgovern.sdk.rules.language.entries import ANY_HOST
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.matching import split_negated
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     ConsumerRule,
     EntryRule,
@@ -21,7 +22,6 @@ from ssgovern.capabilities.rules.language.model import (
     SwitchRule,
     path_prefixes,
 )
-from ssgovern.model import Demand, ServiceKey
 
 _PUBLISH = "config-publish"
 _Rights = tuple[tuple[str, ServiceKey], ...]

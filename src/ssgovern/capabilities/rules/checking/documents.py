@@ -13,14 +13,16 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.validating.formats import ItemFormat, Surroundings
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
-from ssgovern.capabilities.rules.language.items import DocumentName, item_group
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import Demand, ServiceKey
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.items import DocumentName, item_group
+from ssgovern.sdk.rules.language.model import (
     KINDS,
     ConsumerRule,
     EntryRule,
@@ -28,14 +30,12 @@ from ssgovern.capabilities.rules.language.model import (
     Rule,
     RuleDocument,
 )
-from ssgovern.capabilities.rules.language.parsing import (
+from ssgovern.sdk.rules.language.parsing import (
     canonical_form,
     parse_document,
     read_canonical,
 )
-from ssgovern.capabilities.rules.language.values import DataPath, RuleSyntaxError
-from ssgovern.errors import InvalidArgumentError, LimitExceededError
-from ssgovern.model import Demand, ServiceKey
+from ssgovern.sdk.rules.language.values import DataPath, RuleSyntaxError
 from ssgovern.text import looks_like
 
 _FREE_TEXT = (

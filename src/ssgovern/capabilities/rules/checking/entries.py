@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from math import prod
 from urllib.parse import quote, unquote
 
-from ssgovern.capabilities.rules.language import raw_values, re2
-from ssgovern.capabilities.rules.language.entries import FORGEABLE, in_any_spelling
-from ssgovern.capabilities.rules.language.matching import WILDCARD
-from ssgovern.capabilities.rules.language.model import EntryRule, Match, Patterns, matches_of
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError
+from ssgovern.sdk.rules.language import raw_values, re2
+from ssgovern.sdk.rules.language.entries import FORGEABLE, in_any_spelling
+from ssgovern.sdk.rules.language.matching import WILDCARD
+from ssgovern.sdk.rules.language.model import EntryRule, Match, Patterns, matches_of
+from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 _VARIABLE = re.compile(r"\$([0-9]|\{|(request_)?uri\b)")
 _NGINX_VARIABLE = re.compile(

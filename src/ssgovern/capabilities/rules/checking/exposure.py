@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import product
 
-from ssgovern.capabilities.rules.language import entries as meaning
-from ssgovern.capabilities.rules.language.matching import WILDCARD, compile_match, split_negated
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language import entries as meaning
+from ssgovern.sdk.rules.language.matching import WILDCARD, compile_match, split_negated
+from ssgovern.sdk.rules.language.model import (
     EntryRule,
     Match,
     captured_path,
     paths_of,
 )
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 _STEPS_MAX = 40_000
 """The most comparisons of a path with an entry, which bounds a node's time for warnings."""

@@ -15,8 +15,8 @@ from functools import lru_cache
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.matching import REGEX_INPUT_CHARS_MAX
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.matching import REGEX_INPUT_CHARS_MAX
 
 # The standard library's own parser, so that the analysis sees the tree that `re` will run.
 _sre = import_module("re._parser")

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.rules.language import entries, model
-from ssgovern.capabilities.rules.language.matching import compile_patterns, parse_address
 from ssgovern.model import Instance
+from ssgovern.sdk.rules.language import entries, model
+from ssgovern.sdk.rules.language.matching import compile_patterns, parse_address
 
 ANY_AUDIENCE, COOKIES_LEAVE = "any-audience", "cookies-leave"
 _GATEWAY = "gateway"

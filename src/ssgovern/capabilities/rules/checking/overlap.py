@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_network
 from os.path import commonprefix
 
-from ssgovern.capabilities.rules.language.items import ROLLOUT_ORDER
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.rules.language.items import ROLLOUT_ORDER
+from ssgovern.sdk.rules.language.matching import (
     RANGE,
     WILDCARD,
     compile_patterns,
@@ -22,7 +22,7 @@ from ssgovern.capabilities.rules.language.matching import (
     split_negated,
     template_expression,
 )
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language.model import (
     BreakerRule,
     CallRule,
     EntryRule,

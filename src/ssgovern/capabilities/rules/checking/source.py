@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 import yaml  # type: ignore[import-untyped]
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.values import DataPath
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.values import DataPath
 
 _NUMBER = re.compile(r"-?(0|[1-9][0-9]{0,17})(\.[0-9]{1,17})?")
 _WORDS = {"true": True, "false": False, "null": None, "~": None, "": None}

@@ -7,8 +7,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_text
-from ssgovern.capabilities.rules.language.model import Rule
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.model import Rule
 
 
 def with_switch(text: str, position: int, on: bool) -> CheckedDocument:

@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.rules.checking.expressions import literal_start
 from ssgovern.capabilities.rules.checking.overlap import covers
-from ssgovern.capabilities.rules.language.entries import ANY_HOST, closeness, encoded
-from ssgovern.capabilities.rules.language.matching import WILDCARD, split_negated
-from ssgovern.capabilities.rules.language.model import EntryRule, Match, RuleDocument
+from ssgovern.sdk.rules.language.entries import ANY_HOST, closeness, encoded
+from ssgovern.sdk.rules.language.matching import WILDCARD, split_negated
+from ssgovern.sdk.rules.language.model import EntryRule, Match, RuleDocument
 
 _EVERY_PATH = ("*", "/*", "~.*", "~/.*")
 

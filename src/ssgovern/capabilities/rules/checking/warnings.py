@@ -14,16 +14,16 @@ from itertools import pairwise
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.capabilities.rules.checking import hazards
 from ssgovern.capabilities.rules.checking.exposure import exposures
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.model import ServiceKey
+from ssgovern.model.instance import Instance
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.matching import (
     compile_labels,
     is_template,
     labels_of,
     parse_address,
 )
-from ssgovern.model import ServiceKey
-from ssgovern.model.instance import Instance
 
 Warnings = Iterator[tuple[str, str]]
 """Each has its stable code, and its message."""

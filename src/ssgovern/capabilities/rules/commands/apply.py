@@ -28,7 +28,6 @@ from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.rules.store import (
     ReleasedDocument,
     RuleStore,
@@ -40,6 +39,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
 from ssgovern.cli.services.groups import print_group_advice
 from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.sdk.rules.language.items import DocumentName
 
 paths_argument = click.argument(
     "paths",

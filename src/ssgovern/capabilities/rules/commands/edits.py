@@ -16,8 +16,6 @@ from ssgovern.capabilities.rules.commands.results import (
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import (
     RuleStore,
 )
@@ -26,6 +24,8 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
 from ssgovern.cli.services.groups import naming_group
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.parsing import read_canonical
 
 
 @click.command()

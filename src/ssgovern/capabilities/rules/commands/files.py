@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_beside, check_text
 from ssgovern.capabilities.rules.checking.source import split_documents
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.cli.output import visible
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import RuleDocument
 from ssgovern.text import decode_text, looks_like
 
 _SUFFIXES = (".yaml", ".yml", ".json")

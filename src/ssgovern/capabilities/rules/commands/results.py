@@ -22,8 +22,6 @@ from ssgovern.capabilities.rules.commands.statuses import (
 from ssgovern.capabilities.rules.enforcement.followers import (
     OutdatedClient,
 )
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.store import (
     RuleStore,
 )
@@ -32,6 +30,8 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing, print_warnings
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import RuleDocument
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -33,14 +33,10 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
-from ssgovern.capabilities.rules.enforcers.reports import gaps_in
 from ssgovern.capabilities.rules.explaining import Explanation, explain, request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry, explain_forwarding
 from ssgovern.capabilities.rules.importers.conversion import convert
 from ssgovern.capabilities.rules.java.checking import java_notes, java_summary, left_out
-from ssgovern.capabilities.rules.language.items import DocumentName, check_service
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.request import PlainRequest
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import connected
@@ -55,6 +51,10 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Instance
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.enforcers.reports import gaps_in
+from ssgovern.sdk.rules.language.items import DocumentName, check_service
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 _EXAMPLES = """\b
 A file of rules, orders.yaml:

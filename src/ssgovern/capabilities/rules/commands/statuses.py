@@ -10,9 +10,9 @@ import click
 
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
-from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.output import visible
+from ssgovern.sdk.rules.language.model import RuleDocument
 
 _CONFIRM_S = 3.0
 """The time that any process gets to confirm a change, after a wait for our own clients."""

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from ssgovern.capabilities.rules.checking.rewriting import flow
 from ssgovern.capabilities.rules.console.fields import STICKY
 from ssgovern.capabilities.rules.console.forms import Plain, as_list, filled, one_or_list
-from ssgovern.capabilities.rules.language.matching import is_literal
-from ssgovern.capabilities.rules.language.model import ALWAYS, Labels, RouteRule, Rule
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.matching import is_literal
+from ssgovern.sdk.rules.language.model import ALWAYS, Labels, RouteRule, Rule
 
 VERSIONS_MAX = 12
 """The canary form shows a slider for each running version, up to this many versions."""

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from ssgovern.capabilities.rules.checking import hazards
-from ssgovern.capabilities.rules.language.grammar import RULES
-from ssgovern.capabilities.rules.language.roles import checksum
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError
+from ssgovern.sdk.rules.language.grammar import RULES
+from ssgovern.sdk.rules.language.roles import checksum
+from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 
 def of_new_rule(kind: str, given: Mapping[str, Any]) -> dict[str, Any]:

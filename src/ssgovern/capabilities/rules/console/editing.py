@@ -21,7 +21,6 @@ from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
-from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
@@ -29,9 +28,6 @@ from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import written_rules
 from ssgovern.capabilities.rules.console.sentences import sentence as sentence_of
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
-from ssgovern.capabilities.rules.language.items import DocumentName, check_service
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, LimitRule
-from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, audited_change
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -39,6 +35,10 @@ from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
 )
+from ssgovern.sdk.rules import limits as rule_limits
+from ssgovern.sdk.rules.language.items import DocumentName, check_service
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, LimitRule
+from ssgovern.sdk.rules.language.parsing import as_written
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, is_granted
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.server.api.http.request import WANTED, note_changed

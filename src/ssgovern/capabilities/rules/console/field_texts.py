@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ssgovern.capabilities.rules.console.fields import FORMS
-from ssgovern.capabilities.rules.language.fields import field_at
+from ssgovern.sdk.rules.language.fields import field_at
 
 _FIELDS: dict[str, tuple[str, ...]] = {
     # The inputs that differ from a declared field, as NAME or KIND_NAME: their label and help.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.rules.language.alarm_conditions import STATS
-from ssgovern.capabilities.rules.language.fields import declared_fields, field_at
-from ssgovern.capabilities.rules.language.values import DataPath
+from ssgovern.sdk.rules.language.alarm_conditions import STATS
+from ssgovern.sdk.rules.language.fields import declared_fields, field_at
+from ssgovern.sdk.rules.language.values import DataPath
 
 FieldType = Literal[
     "text", "list", "pairs", "weights", "json", "retries", "split", "flag", "section", "choice"

@@ -7,10 +7,10 @@ from ssgovern.capabilities.configuration.console.searches import find_restricted
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.capabilities.rules.console.routes import rules_url
-from ssgovern.capabilities.rules.language.items import MARK, DocumentName
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.rules.language.items import MARK, DocumentName
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.site import SearchHit, Site, place_of
 from ssgovern.wire.codec import key_from_wire, reach_to_wire

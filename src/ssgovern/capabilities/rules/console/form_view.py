@@ -10,8 +10,8 @@ from ssgovern.capabilities.rules.console.field_texts import TEXTS
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS, RuleField
 from ssgovern.capabilities.rules.console.queries import RuleQueries
 from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.api.http.console.rendering import Renderer, part
 
 _OF_TELEMETRY = ("routes", "receivers")

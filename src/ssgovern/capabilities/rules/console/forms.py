@@ -15,9 +15,9 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from ssgovern.capabilities.rules.console.fields import RuleField
-from ssgovern.capabilities.rules.language.alarm_conditions import METRICS
-from ssgovern.capabilities.rules.language.values import DataPath, flag, share, text, whole
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language.alarm_conditions import METRICS
+from ssgovern.sdk.rules.language.values import DataPath, flag, share, text, whole
 
 Plain = dict[str, Any]
 

@@ -11,11 +11,11 @@ from ssgovern.capabilities.rules.console import rows
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.rules.explaining import request_from
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, KINDS
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, KINDS
 from ssgovern.server.api.http.console.calls import (
     ConsoleCall,
     form_of,

@@ -8,11 +8,11 @@ from itertools import count
 
 from ssgovern.capabilities.rules.checking.overlap import covers
 from ssgovern.capabilities.rules.console.forms import Plain
-from ssgovern.capabilities.rules.language import entry_parsing
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.rules.language import entry_parsing
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 _FIRST_DECIDES = ("route", "call", "breaker", "entry")
 

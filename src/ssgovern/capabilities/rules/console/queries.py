@@ -23,8 +23,6 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 )
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import HANDLER_PATIENCE_S, RuleSurvey
-from ssgovern.capabilities.rules.language.items import DocumentName, check_service, item_group
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.store import (
     ListedDocument,
     RuleStore,
@@ -33,6 +31,8 @@ from ssgovern.capabilities.rules.store import (
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.model.instance import version_of
+from ssgovern.sdk.rules.language.items import DocumentName, check_service, item_group
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.site import Site
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -11,12 +11,12 @@ from ssgovern.capabilities.rules.console.fields import STICKY
 from ssgovern.capabilities.rules.enforcement.followers import (
     RuleFollower,
 )
-from ssgovern.capabilities.rules.enforcers.reports import unobeyed
-from ssgovern.capabilities.rules.enforcers.sdk import features_of
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import KINDS, RouteRule, Rule, in_order
-from ssgovern.capabilities.rules.language.parsing import as_written
 from ssgovern.capabilities.rules.store import StoredDocument
+from ssgovern.sdk.rules.enforcers.reports import unobeyed
+from ssgovern.sdk.rules.enforcers.sdk import features_of
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import KINDS, RouteRule, Rule, in_order
+from ssgovern.sdk.rules.language.parsing import as_written
 
 
 class RuleRow(NamedTuple):

@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from ssgovern.capabilities.rules.language import alarm_conditions, model
-from ssgovern.capabilities.rules.language.values import pause, share
+from ssgovern.sdk.rules.language import alarm_conditions, model
+from ssgovern.sdk.rules.language.values import pause, share
 
 _BORDER = re.compile(r"(?<=[一-鿿])(?=[!-~])|(?<=[!-~])(?=[一-鿿])")
 _UNITS = ((86_400, "d", "天"), (3_600, "h", "小时"), (60, "min", "分钟"), (1, "s", "秒"))

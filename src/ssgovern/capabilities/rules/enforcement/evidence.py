@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 
 from ssgovern.capabilities.rules.enforcement.status import ProcessVerdict
 from ssgovern.capabilities.rules.java.items import JavaName
-from ssgovern.capabilities.rules.language.model import RuleSet
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.model.instance import is_of_dubbo
 from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.language.model import RuleSet
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

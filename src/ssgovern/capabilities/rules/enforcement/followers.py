@@ -5,23 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.enforcers.reports import unobeyed
-from ssgovern.capabilities.rules.enforcers.sdk import features_of
-from ssgovern.capabilities.rules.language.items import (
-    DocumentName,
-    check_service,
-)
-from ssgovern.capabilities.rules.language.model import (
-    EVERY_SERVICE,
-    LimitRule,
-    RuleDocument,
-)
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.errors import (
     PermissionDeniedError,
 )
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Subscriber
+from ssgovern.sdk.rules.enforcers.reports import unobeyed
+from ssgovern.sdk.rules.enforcers.sdk import features_of
+from ssgovern.sdk.rules.language.items import (
+    DocumentName,
+    check_service,
+)
+from ssgovern.sdk.rules.language.model import (
+    EVERY_SERVICE,
+    LimitRule,
+    RuleDocument,
+)
 
 
 class OutdatedClient(NamedTuple):

@@ -14,16 +14,18 @@ from ssgovern.capabilities.rules.enforcement import of_sentinel
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of, name_of
 from ssgovern.capabilities.rules.enforcement.of_ejection import unprotected
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVerdict, named
-from ssgovern.capabilities.rules.enforcers import reports
-from ssgovern.capabilities.rules.enforcers.dubbo import DUBBO
-from ssgovern.capabilities.rules.enforcers.sdk import SDK, features_of
-from ssgovern.capabilities.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
-from ssgovern.capabilities.rules.enforcers.support import Gap
 from ssgovern.capabilities.rules.java import dubbo
-from ssgovern.capabilities.rules.language import roles
-from ssgovern.capabilities.rules.language.fields import used_fields
-from ssgovern.capabilities.rules.language.matching import compile_patterns
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.model import DEFAULT_GROUP, Instance
+from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.enforcers import reports
+from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
+from ssgovern.sdk.rules.enforcers.sdk import SDK, features_of
+from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
+from ssgovern.sdk.rules.enforcers.support import Gap
+from ssgovern.sdk.rules.language import roles
+from ssgovern.sdk.rules.language.fields import used_fields
+from ssgovern.sdk.rules.language.matching import compile_patterns
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     GATEWAY_KINDS,
     BreakerRule,
@@ -37,8 +39,6 @@ from ssgovern.capabilities.rules.language.model import (
     RuleDocument,
     SwitchRule,
 )
-from ssgovern.model import DEFAULT_GROUP, Instance
-from ssgovern.sdk.client.operating.subscribers import Subscriber
 
 _NOTICEABLY_LATE_S = 3.0
 """A time-out below this is only partly enforced if it may end a call 1 s late."""

@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVerdict
-from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
 from ssgovern.capabilities.rules.java import gateway, sentinel
-from ssgovern.capabilities.rules.language.model import LimitRule, Rule
 from ssgovern.model import Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
+from ssgovern.sdk.rules.language.model import LimitRule, Rule
 
 _FLOWS = "-flow-rules"
 

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.judging import (
     proxies_calling,
@@ -26,8 +25,6 @@ from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import JavaName
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -39,6 +36,9 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.wire.pb import telemetry_pb2
 
 PATIENCE_S = 10.0

@@ -20,9 +20,9 @@ from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import HANDLER_PATIENCE_S, RuleSurvey
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.http import bodies
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.rules.store import RuleStore, audited_change
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed

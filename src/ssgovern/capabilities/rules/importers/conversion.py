@@ -17,12 +17,12 @@ from typing import Any, NamedTuple
 
 import yaml  # type: ignore[import-untyped]
 
-from ssgovern.capabilities.rules import limits
 from ssgovern.capabilities.rules.checking.documents import check_data, check_text
 from ssgovern.capabilities.rules.checking.source import read_yaml
-from ssgovern.capabilities.rules.language.matching import is_literal
-from ssgovern.capabilities.rules.language.values import DataPath, RuleSyntaxError
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.matching import is_literal
+from ssgovern.sdk.rules.language.values import DataPath, RuleSyntaxError
 
 Plain = dict[str, Any]
 

@@ -20,11 +20,11 @@ from ssgovern.capabilities.rules.importers.conversion import (
 )
 from ssgovern.capabilities.rules.importers.path_changes import PathChange, Rewriter, Rewriting
 from ssgovern.capabilities.rules.importers.spring_patterns import HostPatterns, path_pattern
-from ssgovern.capabilities.rules.language.entries import header_value_of
-from ssgovern.capabilities.rules.language.matching import parse_address
-from ssgovern.capabilities.rules.language.model import EntryRule, swapped_prefixes
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError
+from ssgovern.sdk.rules.language.entries import header_value_of
+from ssgovern.sdk.rules.language.matching import parse_address
+from ssgovern.sdk.rules.language.model import EntryRule, swapped_prefixes
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 EVERYBODY = ["0.0.0.0/0", "::/0"]
 _EVERY_HOST = HostPatterns([], [], is_exact=True)

@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.importers.conversion import (
     starting_with,
 )
 from ssgovern.capabilities.rules.importers.istio_hosts import IstioResource, MeshHosts
-from ssgovern.capabilities.rules.language.matching import is_template
+from ssgovern.sdk.rules.language.matching import is_template
 
 _BALANCING = {
     "UNSPECIFIED": "least-loaded",

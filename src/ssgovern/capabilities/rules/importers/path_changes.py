@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.importers.conversion import NotCarriedError
-from ssgovern.capabilities.rules.language.entries import encoded, encoded_path, forwarded_path
-from ssgovern.capabilities.rules.language.matching import WILDCARD, template_expression
-from ssgovern.capabilities.rules.language.model import EntryRule, Match
+from ssgovern.sdk.rules.language.entries import encoded, encoded_path, forwarded_path
+from ssgovern.sdk.rules.language.matching import WILDCARD, template_expression
+from ssgovern.sdk.rules.language.model import EntryRule, Match
 
 _TAIL = "/".join(f"TAIL{number}" for number in range(8))
 _OTHER_TAILS = ("7", "7/", "7/8", "7a/7b.c/7d-e/7/7/7/7/7/7/7")

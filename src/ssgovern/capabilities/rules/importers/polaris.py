@@ -22,7 +22,7 @@ from ssgovern.capabilities.rules.importers.conversion import (
     put_condition,
     seconds,
 )
-from ssgovern.capabilities.rules.language.reference import fits
+from ssgovern.sdk.rules.language.reference import fits
 
 _BOOKKEEPING = (
     "@type id namespace revision ctime mtime etime editable deleteable metadata service_token "

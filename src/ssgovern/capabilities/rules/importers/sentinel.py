@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.importers.conversion import (
     seconds,
 )
 from ssgovern.capabilities.rules.java.sentinel import DUBBO_RESOURCE
-from ssgovern.capabilities.rules.language.matching import parse_address
+from ssgovern.sdk.rules.language.matching import parse_address
 
 _SYSTEM = ("highestSystemLoad", "highestCpuUsage", "avgRt", "maxThread", "qps")
 _HTTP = re.compile(r"(?:okhttp:)?(?:([A-Z]+):)?(?:https?://([^/:]+)(:\d+)?|(?=/))(/.*)?")

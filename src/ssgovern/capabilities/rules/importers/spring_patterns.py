@@ -7,7 +7,7 @@ from itertools import count
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.importers.conversion import NotCarriedError
-from ssgovern.capabilities.rules.language.entries import encoded_path
+from ssgovern.sdk.rules.language.entries import encoded_path
 
 _VARIABLE = r"\{(?:[^{}]|\{[^{}]*\})*\}"
 _PIECES = re.compile(rf"(/\*\*(?=/|$)|\*\*|\*|\?|{_VARIABLE})")

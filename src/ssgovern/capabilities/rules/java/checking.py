@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.enforcers.dubbo import DUBBO
-from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
-from ssgovern.capabilities.rules.enforcers.starter import STARTER
 from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
+from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
+from ssgovern.sdk.rules.enforcers.starter import STARTER
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     BreakerRule,
     LimitRule,

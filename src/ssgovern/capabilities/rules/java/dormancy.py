@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.rules.language.items import DocumentName
 
 _LABEL = "ssg-java"
 _KINDS = ("limit", "breaker", "switch", "route", "call")

@@ -22,8 +22,8 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.language.matching import RANGE, is_literal, split_negated
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language.matching import RANGE, is_literal, split_negated
+from ssgovern.sdk.rules.language.model import (
     CallRule,
     Labels,
     LaneRule,

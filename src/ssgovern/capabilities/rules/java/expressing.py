@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import fields
 from typing import Generic, NamedTuple, TypeVar
 
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.rules.language.matching import (
     compile_patterns,
     is_literal,
 )
-from ssgovern.capabilities.rules.language.model import Labels, Match, Patterns, Rule
+from ssgovern.sdk.rules.language.model import Labels, Match, Patterns, Rule
 
 R = TypeVar("R", bound=Rule)
 T = TypeVar("T")

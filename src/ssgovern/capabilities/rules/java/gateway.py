@@ -21,13 +21,13 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.rules.language.matching import (
     compile_match,
     is_literal,
     is_template,
     template_expression,
 )
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     TOO_MANY_REQUESTS,
     LimitRule,
@@ -35,7 +35,7 @@ from ssgovern.capabilities.rules.language.model import (
     RuleSet,
     SwitchRule,
 )
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 FLOWS, API_GROUPS = SUFFIXES = "-gw-flow", "-gw-api-group"
 """Without `-rules`, because `api-gw-flow-rules` is an item of the application `api-gw`."""

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
 
 _OF_SENTINEL = (*sentinel.SUFFIXES, *gateway.SUFFIXES)
 

@@ -14,10 +14,10 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import RuleBook
-from ssgovern.capabilities.rules.language.model import RuleDocument
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.model import RuleDocument
 
 _logger = logging.getLogger("ssgovern.rules")
 

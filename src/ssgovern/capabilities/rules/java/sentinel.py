@@ -24,13 +24,13 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.rules.language.matching import (
     WILDCARD,
     compile_match,
     is_literal,
     spans_segments,
 )
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     TOO_MANY_REQUESTS,
     BreakerRule,
@@ -42,7 +42,7 @@ from ssgovern.capabilities.rules.language.model import (
     RuleSet,
     SwitchRule,
 )
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 GROUP = "SENTINEL_GROUP"
 SentinelType = Literal["flow", "degrade", "param-flow", "system"]

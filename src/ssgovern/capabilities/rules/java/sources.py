@@ -17,11 +17,11 @@ from ssgovern.capabilities.configuration.sdk.documents import version_from_wire,
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import RuleBook
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import RuleDocument
-from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import RuleDocument
+from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2

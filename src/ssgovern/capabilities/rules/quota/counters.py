@@ -10,8 +10,8 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.quota.bucket import Bucket, CounterState
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.quota.bucket import Bucket, CounterState
 
 _KEPT_S = 5.0
 """How long a counter is kept after its last use, at least."""

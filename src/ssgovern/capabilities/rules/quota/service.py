@@ -8,12 +8,12 @@ import math
 from collections import Counter
 from typing import Literal
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.quota.bucket import Bucket, CounterState
 from ssgovern.capabilities.rules.quota.counters import CounterTable
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.quota.bucket import Bucket, CounterState
 from ssgovern.server.service import validation
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import model_pb2, quota_pb2

@@ -15,8 +15,8 @@ from collections import Counter, OrderedDict
 from collections.abc import Hashable
 from dataclasses import dataclass
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.quota.bucket import DEMAND_MAX, WHOLE, GrantedShare
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.quota.bucket import DEMAND_MAX, WHOLE, GrantedShare
 
 _COLD_S = 1.0
 """Clients that join a limit within this time after its first client divide its burst."""

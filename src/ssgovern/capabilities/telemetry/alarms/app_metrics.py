@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, Protocol, TypeVar
 
-from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
@@ -26,6 +25,7 @@ from ssgovern.capabilities.telemetry.alarms.readings import (
 )
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC, AppMetricList, MetricFigures
+from ssgovern.sdk.rules.language.model import AlarmCondition
 
 A = TypeVar("A", bound=TelemetryAnswer)
 

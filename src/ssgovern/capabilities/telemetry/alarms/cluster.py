@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ssgovern.capabilities.rules.language.items import DocumentName
-from ssgovern.capabilities.rules.language.model import AlarmRule, RuleDocument, SwitchRule, in_order
-from ssgovern.capabilities.rules.language.parsing import read_canonical
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.sites.status import link_ages_s
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
@@ -31,6 +28,9 @@ from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import AlarmRule, RuleDocument, SwitchRule, in_order
+from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

@@ -10,11 +10,11 @@ from typing import Any
 import click
 
 from ssgovern.capabilities.rules.enforcement.status import named
-from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
+from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _HELP = """\b

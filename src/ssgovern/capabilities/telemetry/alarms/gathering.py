@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator
 from ssgovern.capabilities.configuration.console.template_globals import config_url
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import NOTICES, bodies
 from ssgovern.capabilities.telemetry.alarms.items import read_record
@@ -31,6 +30,7 @@ from ssgovern.errors import UnavailableError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.service.placement import check_holds, mask_of
 from ssgovern.server.service.registry import RegistryService

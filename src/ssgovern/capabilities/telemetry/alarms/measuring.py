@@ -7,9 +7,6 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
-from ssgovern.capabilities.rules.language.alarm_conditions import STATS
-from ssgovern.capabilities.rules.language.matching import is_literal, split_negated
-from ssgovern.capabilities.rules.language.model import AlarmCondition
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms import readings
 from ssgovern.capabilities.telemetry.alarms.app_metrics import AppMetricReader, AskCollectors
@@ -25,6 +22,9 @@ from ssgovern.capabilities.telemetry.collector.histograms import grouped
 from ssgovern.capabilities.telemetry.ingest.batch import OTHER
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError
 from ssgovern.sdk.client.values import ServiceSummary
+from ssgovern.sdk.rules.language.alarm_conditions import STATS
+from ssgovern.sdk.rules.language.matching import is_literal, split_negated
+from ssgovern.sdk.rules.language.model import AlarmCondition
 
 A = TypeVar("A", bound=TelemetryAnswer)
 ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]

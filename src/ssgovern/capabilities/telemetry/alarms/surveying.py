@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.doctor import documents, no_gateway
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
@@ -25,6 +24,7 @@ from ssgovern.cli.doctor.visit import namespaces_of
 from ssgovern.core.controller.access_codec import state_to_show
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.health.causes import with_causes
 from ssgovern.server.health.checklist import DISK_FREE_BYTES_LOW
 from ssgovern.server.health.findings import Finding, found, named

@@ -13,7 +13,6 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.language.model import AlarmCondition, AlarmRule, SwitchRule
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import machine, readings
 from ssgovern.capabilities.telemetry.alarms.ledger import (
@@ -29,6 +28,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, IntervalData
 from ssgovern.capabilities.telemetry.alarms.wording import amount_text, own_metric_text, span_text
+from ssgovern.sdk.rules.language.model import AlarmCondition, AlarmRule, SwitchRule
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
 """An alarm may advise adding instances. These set the load per instance that it aims for.

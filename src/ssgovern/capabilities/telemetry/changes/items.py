@@ -13,8 +13,6 @@ from typing import Annotated
 from pydantic import Field
 
 from ssgovern.capabilities.configuration.item import CONFIG, Item
-from ssgovern.capabilities.rules.language.items import NAMESPACE_WIDE, DocumentName
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.telemetry.changes import limits
 from ssgovern.capabilities.telemetry.changes.bodies import (
     ChangeScope,
@@ -25,6 +23,8 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 from ssgovern.capability import with_component
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.topics import SCHEMA, split_group
+from ssgovern.sdk.rules.language.items import NAMESPACE_WIDE, DocumentName
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.http.console.rendering import part
 from ssgovern.server.service.placement import check_holds, mask_of
 from ssgovern.server.service.registry import RegistryService

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from pydantic import ValidationError
 
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
 from ssgovern.capabilities.telemetry.answers import CallEdge
 from ssgovern.capabilities.telemetry.changes import instances, limits
 from ssgovern.capabilities.telemetry.changes.bodies import (
@@ -34,6 +33,7 @@ from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_nam
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType

@@ -38,9 +38,9 @@ async def rules(target: Target, /, *, service: str, **given: object) -> None:
     # Imported here, because they would slow down `--help` and every other command.
     from ssgovern.capabilities.rules.commands.groups import store_for_reading
     from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
-    from ssgovern.capabilities.rules.language.model import EVERY_SERVICE
     from ssgovern.capabilities.telemetry.rule_counts import RuleCountsList
     from ssgovern.capabilities.telemetry.rule_figures import RuleFigures, figures_of
+    from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 
     async with connected(target) as registry:
         store = await store_for_reading(target, registry, service)

@@ -50,7 +50,7 @@ def read_bounds(content: bytes) -> NamespaceBounds:
     # Imported here, so that a node does not have to load the rule language at startup.
     from ssgovern.capabilities.configuration.sdk.properties import properties_documents
     from ssgovern.capabilities.configuration.sdk.tree import ParseError
-    from ssgovern.capabilities.rules.language.values import RuleSyntaxError, duration, share
+    from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration, share
 
     try:
         documents = properties_documents(_PORT.sub(r"\\:", decode_text(content)))

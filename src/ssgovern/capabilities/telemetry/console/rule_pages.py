@@ -36,8 +36,8 @@ from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.site import ServicePanel, Site
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.rules.language.model import RuleDocument
     from ssgovern.capabilities.telemetry.rule_figures import RuleFigures
+    from ssgovern.sdk.rules.language.model import RuleDocument
 
 # The functions import the rule language themselves, so that a node starts without loading it.
 

@@ -8,7 +8,6 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.console.routes import rules_url
-from ssgovern.capabilities.rules.language.items import DocumentName
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
 from ssgovern.capabilities.telemetry.console import formats, graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
@@ -36,6 +35,7 @@ from ssgovern.capabilities.telemetry.queries import (
 from ssgovern.capabilities.telemetry.rule_counts import INBOUND
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.api.http.console.calls import ConsoleCall
 
 SECTIONS = (

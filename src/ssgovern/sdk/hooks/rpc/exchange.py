@@ -15,7 +15,6 @@ from typing import Any, Literal, TypeAlias
 
 import grpc
 
-from ssgovern.capabilities.rules.language.model import CannedAnswer, ConnectionPolicy
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SsGovernError
 from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
@@ -23,6 +22,7 @@ from ssgovern.sdk.hooks.exchange import Exchange, HeaderPairs, sooner
 from ssgovern.sdk.hooks.facts import joined
 from ssgovern.sdk.hooks.pools import InstancePool, InstancePools
 from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
+from ssgovern.sdk.rules.language.model import CannedAnswer, ConnectionPolicy
 
 Shape: TypeAlias = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
 ChannelOptions: TypeAlias = Sequence[tuple[str, Any]]

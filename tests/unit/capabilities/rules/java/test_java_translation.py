@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from ssgovern.capabilities.rules.java.checking import left_out
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
-from ssgovern.capabilities.rules.language.matching import compile_labels, compile_match
-from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
-from ssgovern.capabilities.rules.language.parsing import parse_document
-from ssgovern.capabilities.rules.language.request import PlainRequest
+from ssgovern.sdk.rules.language.matching import compile_labels, compile_match
+from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.parsing import parse_document
+from ssgovern.sdk.rules.language.request import PlainRequest
 
 BREAKER = "level: service, open-for: 5s, longest: 5s"
 ONCE = "retry: {attempts: 1}"

@@ -15,8 +15,8 @@ from ssgovern.capabilities.rules.importers.conversion import Converted, convert
 from ssgovern.capabilities.rules.java import gateway
 from ssgovern.capabilities.rules.java.checking import java_notes, java_summary, left_out
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
-from ssgovern.capabilities.rules.language.matching import compile_patterns
-from ssgovern.capabilities.rules.language.model import RuleDocument, RuleSet
+from ssgovern.sdk.rules.language.matching import compile_patterns
+from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet
 
 
 def document(service: str, rules: str, kind: str = "limit") -> RuleDocument:

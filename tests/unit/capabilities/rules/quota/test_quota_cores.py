@@ -12,14 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.model import LimitRule, Rate
-from ssgovern.capabilities.rules.quota.bucket import WHOLE, Bucket, CounterState, GrantedShare
 from ssgovern.capabilities.rules.quota.counters import CounterTable
-from ssgovern.capabilities.rules.quota.estimates import CounterEstimates
-from ssgovern.capabilities.rules.quota.share_bucket import ShareBucket
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
 from ssgovern.sdk.calls.limiting import RateLimiter
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.model import LimitRule, Rate
+from ssgovern.sdk.rules.quota.bucket import WHOLE, Bucket, CounterState, GrantedShare
+from ssgovern.sdk.rules.quota.estimates import CounterEstimates
+from ssgovern.sdk.rules.quota.share_bucket import ShareBucket
 
 RECOVERY_S = limits.QUOTA_RECOVERY_MS / 1000
 HALF = WHOLE // 2

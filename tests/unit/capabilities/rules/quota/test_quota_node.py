@@ -15,8 +15,6 @@ from support.waiting import until
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.capabilities.rules import limits as rule_limits
-from ssgovern.capabilities.rules.language.model import LimitRule, Rate
 from ssgovern.capabilities.rules.quota.metrics import families
 from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
@@ -25,6 +23,8 @@ from ssgovern.sdk.calls import shared_limits
 from ssgovern.sdk.calls.limiting import Ticket
 from ssgovern.sdk.calls.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.rules import limits as rule_limits
+from ssgovern.sdk.rules.language.model import LimitRule, Rate
 from ssgovern.server.api.native import capabilities
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import quota_pb2 as pb

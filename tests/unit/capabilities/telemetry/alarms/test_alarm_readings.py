@@ -12,7 +12,6 @@ from support.web import Site
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.language import alarm_conditions
 from ssgovern.capabilities.telemetry.alarms import watching
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.alarms.measuring import measure
@@ -20,6 +19,7 @@ from ssgovern.capabilities.telemetry.alarms.native import documents_page
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.values import ServiceSummary
+from ssgovern.sdk.rules.language import alarm_conditions
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 AT_MS = NOW_MS - 30_000

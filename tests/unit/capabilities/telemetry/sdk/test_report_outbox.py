@@ -16,7 +16,6 @@ from hypothesis import strategies as st
 from support.call_cores import Ruled
 from support.ports import free_port
 
-from ssgovern.capabilities.rules import limits as rule_limits
 from ssgovern.capabilities.telemetry.sdk import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
 from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
@@ -31,6 +30,7 @@ from ssgovern.sdk.calls.counts import (
     CallSeries,
     CallSpan,
 )
+from ssgovern.sdk.rules import limits as rule_limits
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 SENDER = {"namespace": "default", "service": "web"}

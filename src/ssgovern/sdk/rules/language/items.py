@@ -11,14 +11,14 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     KINDS,
     RuleDocument,
     document_title,
 )
-from ssgovern.errors import InvalidArgumentError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 
 PART = "[a-z0-9][a-z0-9-]{0,31}"
 NAMESPACE_WIDE = "ssg-all"

@@ -10,8 +10,8 @@ import dataclasses
 from collections.abc import Iterator
 from typing import Any
 
-from ssgovern.capabilities.rules.language import grammar, model
-from ssgovern.capabilities.rules.language.values import DataPath, Field, Fields
+from ssgovern.sdk.rules.language import grammar, model
+from ssgovern.sdk.rules.language.values import DataPath, Field, Fields
 
 TRAFFIC_KINDS = ("route", "call", "limit", "breaker", "switch", "lane")
 

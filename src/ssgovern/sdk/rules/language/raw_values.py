@@ -16,8 +16,8 @@ from string import punctuation
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from ssgovern.capabilities.rules.language.matching import RANGE
-from ssgovern.capabilities.rules.language.re2 import LENGTH_STEPS, byte_ranges, numbers
+from ssgovern.sdk.rules.language.matching import RANGE
+from ssgovern.sdk.rules.language.re2 import LENGTH_STEPS, byte_ranges, numbers
 
 _parser, _compiler = import_module("re._parser"), import_module("re._compiler")
 

@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from urllib.parse import quote, unquote, unquote_plus
 
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.rules.language.matching import (
     WILDCARD,
     is_template,
     spans_segments,
     split_negated,
 )
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.language.model import (
     Authentication,
     EntryRule,
     Match,

@@ -14,8 +14,9 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_network
 from typing import TypeVar
 
-from ssgovern.capabilities.rules.language import matching
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.model.instance import Instance
+from ssgovern.sdk.rules.language import matching
+from ssgovern.sdk.rules.language.model import (
     BreakerRule,
     CallRule,
     Key,
@@ -31,8 +32,7 @@ from ssgovern.capabilities.rules.language.model import (
     SplitSide,
     SwitchRule,
 )
-from ssgovern.capabilities.rules.language.request import PlainRequest, RequestFacts
-from ssgovern.model.instance import Instance
+from ssgovern.sdk.rules.language.request import PlainRequest, RequestFacts
 
 R = TypeVar("R", bound=Rule)
 

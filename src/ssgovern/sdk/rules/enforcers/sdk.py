@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.rules.enforcers.support import Enforcer
-from ssgovern.capabilities.rules.language.fields import TRAFFIC_KINDS, used_fields
-from ssgovern.capabilities.rules.language.matching import is_template
-from ssgovern.capabilities.rules.language.model import RuleDocument, paths_of
+from ssgovern.sdk.rules.enforcers.support import Enforcer
+from ssgovern.sdk.rules.language.fields import TRAFFIC_KINDS, used_fields
+from ssgovern.sdk.rules.language.matching import is_template
+from ssgovern.sdk.rules.language.model import RuleDocument, paths_of
 
 SDK = Enforcer(
     "SDK",

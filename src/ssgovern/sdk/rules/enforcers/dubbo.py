@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 
 DUBBO = Enforcer(
     "Dubbo",

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
-from ssgovern.capabilities.rules.language import model
+from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.language import model
 
 ENVOY_STATUSES = frozenset(
     {*range(400, 418), *range(421, 425), 426, 428, 429, 431, *range(500, 509), 510, 511}

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from ssgovern.capabilities.rules.language.model import Rate
+from ssgovern.sdk.rules.language.model import Rate
 from ssgovern.text import yes_or_no
 
 T = TypeVar("T")

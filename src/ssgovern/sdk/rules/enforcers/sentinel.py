@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 
 _ONE = "One name, without a pattern", "仅限一个名称，不能用模式"
 _OF_CALLERS = "Only of callers", "仅限调用方条件"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from ssgovern.capabilities.rules.enforcers.envoy import XDS_GAPS, is_more_than_refusal
-from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import is_literal, is_template
+from ssgovern.sdk.rules.enforcers.envoy import XDS_GAPS, is_more_than_refusal
+from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.matching import is_literal, is_template
 
 
 def _has_patterns(rule: model.Rule) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from itertools import pairwise
 
-from ssgovern.capabilities.rules.language.matching import RANGE_DIGITS_MAX
+from ssgovern.sdk.rules.language.matching import RANGE_DIGITS_MAX
 
 _CHARACTER = re.compile(r"(?s)(\\x..|\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\.|[^\x00-\x7f])(?=([*+]?))")
 """A part of an expression that may stand for one character, and whether it repeats freely."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.rules.language.fields import TRAFFIC_KINDS, kind_of, used_fields
-from ssgovern.capabilities.rules.language.model import Rule
+from ssgovern.sdk.rules.language.fields import TRAFFIC_KINDS, kind_of, used_fields
+from ssgovern.sdk.rules.language.model import Rule
 
 
 class Gap(NamedTuple):

@@ -10,14 +10,14 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Literal
 from zlib import crc32
 
-from ssgovern.capabilities.rules.enforcers.dubbo import DUBBO
-from ssgovern.capabilities.rules.enforcers.envoy import ENVOY
-from ssgovern.capabilities.rules.enforcers.grpc import GRPC
-from ssgovern.capabilities.rules.enforcers.sdk import KNOWN_FEATURES, SDK
-from ssgovern.capabilities.rules.enforcers.sentinel import SENTINEL
-from ssgovern.capabilities.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
-from ssgovern.capabilities.rules.enforcers.support import Enforcer, Gap
-from ssgovern.capabilities.rules.language.model import (
+from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
+from ssgovern.sdk.rules.enforcers.envoy import ENVOY
+from ssgovern.sdk.rules.enforcers.grpc import GRPC
+from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES, SDK
+from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
+from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
+from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     LimitRule,
     Rule,

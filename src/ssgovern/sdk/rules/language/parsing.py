@@ -15,13 +15,13 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any, NamedTuple, cast
 
-from ssgovern.capabilities.rules.language import entry_parsing, model
-from ssgovern.capabilities.rules.language.grammar import RULE, RULES, part_name, service_name
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.sdk.rules.language import entry_parsing, model
+from ssgovern.sdk.rules.language.grammar import RULE, RULES, part_name, service_name
+from ssgovern.sdk.rules.language.matching import (
     is_template,
 )
-from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, KINDS, Kind, RuleDocument
-from ssgovern.capabilities.rules.language.values import (
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, KINDS, Kind, RuleDocument
+from ssgovern.sdk.rules.language.values import (
     Field,
     Fields,
     RuleSyntaxError,

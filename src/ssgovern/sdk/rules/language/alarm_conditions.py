@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from ssgovern.capabilities.rules.language.model import AlarmCondition, Patterns
-from ssgovern.capabilities.rules.language.values import (
+from ssgovern.sdk.rules.language.model import AlarmCondition, Patterns
+from ssgovern.sdk.rules.language.values import (
     Field,
     Fields,
     Read,

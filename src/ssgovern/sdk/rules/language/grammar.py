@@ -11,15 +11,17 @@ from dataclasses import replace
 from datetime import UTC, date, datetime, time
 from typing import Any
 
-from ssgovern.capabilities.rules.language import alarm_conditions, entry_parsing, model
-from ssgovern.capabilities.rules.language.items import PART, check_service
-from ssgovern.capabilities.rules.language.matching import (
+from ssgovern.errors import SsGovernError
+from ssgovern.model.hosts import network_in
+from ssgovern.sdk.rules.language import alarm_conditions, entry_parsing, model
+from ssgovern.sdk.rules.language.items import PART, check_service
+from ssgovern.sdk.rules.language.matching import (
     RANGE,
     WILDCARD,
     is_template,
     spans_segments,
 )
-from ssgovern.capabilities.rules.language.values import (
+from ssgovern.sdk.rules.language.values import (
     Field,
     Fields,
     Read,
@@ -40,8 +42,6 @@ from ssgovern.capabilities.rules.language.values import (
     text,
     whole,
 )
-from ssgovern.errors import SsGovernError
-from ssgovern.model.hosts import network_in
 
 _DAY_S = 86_400
 _TOKEN = r"[!#$%&'+.^_`|~0-9A-Za-z-]+"

@@ -12,9 +12,9 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.model import LimitRule
-from ssgovern.capabilities.rules.quota.bucket import (
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.model import LimitRule
+from ssgovern.sdk.rules.quota.bucket import (
     ADMITTED,
     CLOSED,
     DEMAND_MAX,

@@ -13,10 +13,10 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from operator import attrgetter, is_not, methodcaller
 from typing import TypeVar
 
-from ssgovern.capabilities.rules.language.model import Key, Labels, Match, Patterns, SplitSide
-from ssgovern.capabilities.rules.language.request import RequestFacts
 from ssgovern.model.hosts import folded, network_in
 from ssgovern.model.instance import Instance
+from ssgovern.sdk.rules.language.model import Key, Labels, Match, Patterns, SplitSide
+from ssgovern.sdk.rules.language.request import RequestFacts
 
 _T = TypeVar("_T")
 Predicate = Callable[[RequestFacts], bool]

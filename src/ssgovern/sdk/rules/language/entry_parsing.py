@@ -12,9 +12,9 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.rules.language import model
-from ssgovern.capabilities.rules.language.matching import WILDCARD, parse_address
-from ssgovern.capabilities.rules.language.values import (
+from ssgovern.sdk.rules.language import model
+from ssgovern.sdk.rules.language.matching import WILDCARD, parse_address
+from ssgovern.sdk.rules.language.values import (
     Field,
     Fields,
     Read,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules import limits
-from ssgovern.capabilities.rules.language.model import LimitRule
+from ssgovern.sdk.rules import limits
+from ssgovern.sdk.rules.language.model import LimitRule
 
 WHOLE = 1_000_000
 DEMAND_MAX = 1_000 * WHOLE

@@ -1,0 +1,1 @@
+"""The language of traffic rules, which the SDK shares with nodes and the gateway. Pure."""
