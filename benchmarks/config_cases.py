@@ -22,8 +22,8 @@ from benchmarks.ours import OurNode, OurServer, Registering
 from benchmarks.report import Figure, Result
 from benchmarks.sessions import Listener, close_all, no_push, open_one
 from ssgovern import limits
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.cli.bench.load import DIGITS, Requests
+from ssgovern.sdk.configuration.drafts import new_version
 from ssgovern.server.service.access import new_token
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import Kind, MessageType, encode_frame

@@ -27,17 +27,6 @@ if TYPE_CHECKING:
     from ssgovern import httpx as httpx
     from ssgovern import httpx2 as httpx2
     from ssgovern import requests as requests
-    from ssgovern.capabilities.configuration.sdk.config import Config
-    from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-    from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers
-    from ssgovern.capabilities.configuration.sdk.prefix import ConfigChange, ConfigPrefix
-    from ssgovern.capabilities.configuration.sdk.tree import Tagged
-    from ssgovern.capabilities.configuration.sdk.values import (
-        Audience,
-        ConfigItem,
-        ConfigRelease,
-        ConfigVersion,
-    )
     from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
     from ssgovern.capabilities.transactions.sdk.resources import Resource
     from ssgovern.capabilities.transactions.sdk.step import Step
@@ -102,6 +91,17 @@ if TYPE_CHECKING:
         NodeStatus,
         ServiceSummary,
         ShardRow,
+    )
+    from ssgovern.sdk.configuration.config import Config
+    from ssgovern.sdk.configuration.configuration import Configuration
+    from ssgovern.sdk.configuration.layers import ConfigLayers
+    from ssgovern.sdk.configuration.prefix import ConfigChange, ConfigPrefix
+    from ssgovern.sdk.configuration.tree import Tagged
+    from ssgovern.sdk.configuration.values import (
+        Audience,
+        ConfigItem,
+        ConfigRelease,
+        ConfigVersion,
     )
     from ssgovern.sdk.hooks.blocks import guard
     from ssgovern.sdk.hooks.declared.api import (
@@ -211,7 +211,7 @@ __all__ = [
 
 _HOMES = {
     "Api": "ssgovern.sdk.hooks.declared.api",
-    "Audience": "ssgovern.capabilities.configuration.sdk.values",
+    "Audience": "ssgovern.sdk.configuration.values",
     "BreakerOpenError": "ssgovern.errors",
     "CallLimitedError": "ssgovern.errors",
     "CallRefusedError": "ssgovern.errors",
@@ -221,14 +221,14 @@ _HOMES = {
     "ClosedError": "ssgovern.errors",
     "ClusterNode": "ssgovern.sdk.client.values",
     "ClusterStatus": "ssgovern.sdk.client.values",
-    "Config": "ssgovern.capabilities.configuration.sdk.config",
-    "ConfigChange": "ssgovern.capabilities.configuration.sdk.prefix",
-    "ConfigItem": "ssgovern.capabilities.configuration.sdk.values",
-    "ConfigLayers": "ssgovern.capabilities.configuration.sdk.layers",
-    "ConfigPrefix": "ssgovern.capabilities.configuration.sdk.prefix",
-    "ConfigRelease": "ssgovern.capabilities.configuration.sdk.values",
-    "ConfigVersion": "ssgovern.capabilities.configuration.sdk.values",
-    "Configuration": "ssgovern.capabilities.configuration.sdk.configuration",
+    "Config": "ssgovern.sdk.configuration.config",
+    "ConfigChange": "ssgovern.sdk.configuration.prefix",
+    "ConfigItem": "ssgovern.sdk.configuration.values",
+    "ConfigLayers": "ssgovern.sdk.configuration.layers",
+    "ConfigPrefix": "ssgovern.sdk.configuration.prefix",
+    "ConfigRelease": "ssgovern.sdk.configuration.values",
+    "ConfigVersion": "ssgovern.sdk.configuration.values",
+    "Configuration": "ssgovern.sdk.configuration.configuration",
     "ConnectionState": "ssgovern.sdk.client.values",
     "DeadlineExceededError": "ssgovern.errors",
     "Delivery": "ssgovern.sdk.client.operating.subscribers",
@@ -271,7 +271,7 @@ _HOMES = {
     "Subscriber": "ssgovern.sdk.client.operating.subscribers",
     "Subscription": "ssgovern.sdk.client.following.subscription",
     "SwitchedOffError": "ssgovern.errors",
-    "Tagged": "ssgovern.capabilities.configuration.sdk.tree",
+    "Tagged": "ssgovern.sdk.configuration.tree",
     "Tls": "ssgovern.sdk.client.connecting.tls",
     "TransactionOutcome": "ssgovern.capabilities.transactions.sdk.values",
     "UnauthenticatedError": "ssgovern.errors",

@@ -36,6 +36,8 @@ MOVED = {
     "capabilities.rules.quota.bucket": "sdk.rules.quota.bucket",
     "capabilities.rules.quota.estimates": "sdk.rules.quota.estimates",
     "capabilities.rules.quota.share_bucket": "sdk.rules.quota.share_bucket",
+    "capabilities.configuration.sdk": "sdk.configuration",
+    "capabilities.configuration.limits": "sdk.configuration.limits",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

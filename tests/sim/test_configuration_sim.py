@@ -8,9 +8,9 @@ from seed_search import SeedSearch
 from ssgovern.capabilities.configuration.log import FrozenItems, Items
 from ssgovern.capabilities.configuration.releasing import settling
 from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
-from ssgovern.capabilities.configuration.sdk import following
-from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.model import LogPosition, Outcome
+from ssgovern.sdk.configuration import following
+from ssgovern.sdk.configuration.config import Config
 from ssgovern.sim.cluster.harness import simulate_cluster
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -13,7 +13,6 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.capabilities.configuration.native import add_changes, published, step_response
-from ssgovern.capabilities.configuration.sdk.content import bytes_of
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.capabilities.polling.service import PollingService
@@ -29,6 +28,7 @@ from ssgovern.sdk.client.operating.administration import status_from_wire
 from ssgovern.sdk.client.operating.audit import AuditPage
 from ssgovern.sdk.client.operating.observed import EventPage, SessionPage
 from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
+from ssgovern.sdk.configuration.content import bytes_of
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.services import changes_of, page_of_namespaces

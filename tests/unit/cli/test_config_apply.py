@@ -9,9 +9,9 @@ import pytest
 
 from ssgovern.capabilities.configuration.commands.apply import read_files, validations, wanted_of
 from ssgovern.capabilities.configuration.commands.sync import changes
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 
 def version(text: str) -> ConfigVersion:

@@ -11,8 +11,8 @@ import pytest
 from support.config_commands import Command, with_commands
 
 from ssgovern import Configuration
-from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration import limits
 
 
 def zipped(folder: Path, files: Mapping[str, str]) -> Path:

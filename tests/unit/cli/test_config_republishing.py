@@ -10,9 +10,9 @@ from support.config_commands import Command, with_commands
 from support.web import Site
 
 from ssgovern import Configuration
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.validating import validation
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.sdk.configuration import limits
 
 FACTS = ("yaml", "pools", {"team": "shop"})
 SECRET = "hunter2"

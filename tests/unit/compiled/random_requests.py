@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import HEARTBEAT_PUSH, Kind, MessageType, encode_frame
 from ssgovern.wire.handmade import varint

@@ -15,11 +15,11 @@ import hashlib
 from collections.abc import Callable
 
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
-from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capability import with_component
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
+from ssgovern.sdk.configuration.documents import version_from_wire, versions_in
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.derived import (

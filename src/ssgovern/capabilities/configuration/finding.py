@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import Counter
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content import searching
 from ssgovern.capabilities.configuration.item import CONFIG, PRESENT, TRIAL, Item, without_content
 from ssgovern.capabilities.configuration.log import Items
@@ -19,6 +18,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import SHARDS, Reach, ServiceKey, ShardId, check_prefix, shard_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire, mask_to_wire
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire

@@ -14,7 +14,6 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.packing import (
     BLOCK_VERSIONS,
     pack_superseded,
@@ -24,6 +23,7 @@ from ssgovern.capabilities.configuration.packing import (
 from ssgovern.core.registry.topics import Topic
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA, topic_of
+from ssgovern.sdk.configuration import limits
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 

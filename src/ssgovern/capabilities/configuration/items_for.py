@@ -22,12 +22,6 @@ from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
 from ssgovern.capabilities.configuration.review.warnings import review
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size
-from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.releases import rolled_back
-from ssgovern.capabilities.configuration.sdk.review import as_published
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigRelease
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
@@ -37,6 +31,12 @@ from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.content import INVALID_AS, check_size
+from ssgovern.sdk.configuration.release_publisher import ToRelease
+from ssgovern.sdk.configuration.releases import rolled_back
+from ssgovern.sdk.configuration.review import as_published
+from ssgovern.sdk.configuration.values import ChangeWarning, ConfigRelease
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.endpoints.listing import Primaries

@@ -13,7 +13,6 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import demanding
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
@@ -29,6 +28,7 @@ from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey, check_name
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.server.service.audit import Changed
 from ssgovern.wire.capability import request_to

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 

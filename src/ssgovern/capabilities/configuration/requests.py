@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping
 
-from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import check_text
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.content import INVALID_AS, check_size
+from ssgovern.sdk.configuration.syntax import TYPES
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _DATA_KEY_LABEL = "encryptedDataKey"

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import finding
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content import searching
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.capabilities.configuration.item import (
@@ -28,7 +27,6 @@ from ssgovern.capabilities.configuration.item import (
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
-from ssgovern.capabilities.configuration.sdk.content import INVALID_AS
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
 from ssgovern.capabilities.configuration.validating.formats import (
     Compilation,
@@ -57,6 +55,8 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.content import INVALID_AS
 from ssgovern.server.service import validation
 from ssgovern.server.service.access import person_of
 from ssgovern.server.service.audit import Changed

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.consul.agent import AgentRoutes
 from ssgovern.capabilities.consul.calls import ConsulCall, ConsulHandler, rejected
 from ssgovern.capabilities.consul.catalog import CatalogRoutes
@@ -20,6 +19,7 @@ from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.capabilities.consul.status import StatusRoutes
 from ssgovern.capabilities.consul.store import KeyStore
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Dialect, Request, Response, Router, text_response
 from ssgovern.server.node.lifecycle import RunContext

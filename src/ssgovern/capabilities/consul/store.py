@@ -19,9 +19,6 @@ from weakref import WeakValueDictionary
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import APPROVE, PUBLISH, ItemsFor
-from ssgovern.capabilities.configuration.limits import CONFIG_RELEASE_ITEMS_MAX
-from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.consul import limits as consul_limits
 from ssgovern.capabilities.consul import locks, names
 from ssgovern.capabilities.consul.key_copy import KeyCopy
@@ -47,6 +44,9 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.sdk.configuration.content import type_of
+from ssgovern.sdk.configuration.limits import CONFIG_RELEASE_ITEMS_MAX
+from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.pb import configuration_pb2 as pb

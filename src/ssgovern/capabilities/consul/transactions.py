@@ -10,13 +10,13 @@ from base64 import b64decode
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.capabilities.consul import limits, locks
 from ssgovern.capabilities.consul.entries import index_of
 from ssgovern.capabilities.consul.fields import BodyFields, undecodable
 from ssgovern.capabilities.consul.labels import CREATE_INDEX
 from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.server.api.foreign.http import parse_json
 
 GETS = ("get", "get-or-empty", "get-tree")

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import math
 
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
-from ssgovern.capabilities.configuration.sdk.values import ConfigItem, ConfigVersion
 from ssgovern.capabilities.migrate.bridge import is_outage
 from ssgovern.capabilities.migrate.items import ItemStep, OldItem, comment_for, step_for
 from ssgovern.capabilities.migrate.progress import BridgeProgress
@@ -17,6 +14,9 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.syntax import is_syntax_error
+from ssgovern.sdk.configuration.values import ConfigItem, ConfigVersion
 
 _TEXT = "text"
 _RETRY_STEPS = 10

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.cached_items import CachedItem
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey
 from ssgovern.model.session import SESSION_ID_BYTES
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.topic_cache import ChangeClock
 from ssgovern.wire.pb import applied_pb2
 

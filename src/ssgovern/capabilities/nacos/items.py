@@ -14,11 +14,6 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ_SECRET, ItemsFor
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.content import INVALID_AS, check_size, type_of
-from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.followers import ListeningClient, NacosFollowers
 from ssgovern.capabilities.nacos.names import NacosNames, SpelledKey
@@ -30,6 +25,11 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.content import INVALID_AS, check_size, type_of
+from ssgovern.sdk.configuration.documents import version_from_wire
+from ssgovern.sdk.configuration.syntax import TYPES
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.pb import configuration_pb2 as pb

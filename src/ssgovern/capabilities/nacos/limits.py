@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.configuration import limits as config_limits
+from ssgovern.sdk.configuration import limits as config_limits
 
 NACOS_MESSAGE_BYTES_MAX = config_limits.HTTP_CONFIG_BODY_BYTES_MAX
 """Size of one gRPC message. It is enough for the largest configuration item, escaped as JSON."""

@@ -12,11 +12,11 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos import limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.http import json_bytes, parse_json
 from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCopy
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.capabilities.proxy.agent.hosts import UnresolvedNames
@@ -26,6 +25,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.rules.enforcers.reports import reported_by_poller
 
 _logger = logging.getLogger("ssgovern.polling")

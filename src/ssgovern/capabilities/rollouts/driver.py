@@ -14,8 +14,6 @@ from functools import partial
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.item import CONFIG
-from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rollouts import baseline, limits, machine, steering, takeover
 from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
@@ -41,6 +39,8 @@ from ssgovern.errors import (
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.documents import audience_to_wire
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import key_to_wire

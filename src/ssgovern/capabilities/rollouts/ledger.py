@@ -11,13 +11,13 @@ from typing import NamedTuple, TypeVar
 
 from pydantic import ValidationError
 
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.tally import Record, Tally
 from ssgovern.errors import NotFoundError, UnsupportedTypeError
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.server.api.cluster_client import ClusterClient
 
 R = TypeVar("R", bound=Record)

@@ -17,13 +17,13 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ssgovern import limits as core_limits
-from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.model import Instance, Status
 from ssgovern.model.copies import site_of
+from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 from ssgovern.sdk.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
 from ssgovern.sdk.rules.language.matching import is_literal
 

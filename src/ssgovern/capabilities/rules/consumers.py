@@ -13,10 +13,10 @@ from hashlib import sha256
 from itertools import count
 from typing import Any, Literal, NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.checking.rewriting import flow
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import ConsumerRule

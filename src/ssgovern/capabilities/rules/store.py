@@ -11,16 +11,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVarTuple
 
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
-from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.review import reviewed
-from ssgovern.capabilities.configuration.sdk.values import (
-    Audience,
-    ChangeWarning,
-    ConfigItem,
-    ConfigVersion,
-)
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
@@ -33,6 +23,16 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.documents import audience_to_wire
+from ssgovern.sdk.configuration.release_publisher import ToRelease
+from ssgovern.sdk.configuration.review import reviewed
+from ssgovern.sdk.configuration.values import (
+    Audience,
+    ChangeWarning,
+    ConfigItem,
+    ConfigVersion,
+)
 from ssgovern.sdk.rules.language.items import (
     MARK,
     DocumentName,

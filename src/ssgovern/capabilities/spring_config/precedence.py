@@ -14,10 +14,10 @@ from ssgovern.capabilities.configuration.content.spring_files import (
     SpringDocument,
     Value,
 )
-from ssgovern.capabilities.configuration.sdk.placeholders import Placeholders
-from ssgovern.capabilities.configuration.sdk.profiles import holds
-from ssgovern.capabilities.configuration.sdk.tree import relaxed
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.placeholders import Placeholders
+from ssgovern.sdk.configuration.profiles import holds
+from ssgovern.sdk.configuration.tree import relaxed
 
 SHARED, DEFAULT_PROFILE = "application", "default"
 

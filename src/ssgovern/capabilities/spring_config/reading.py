@@ -18,9 +18,6 @@ from ssgovern.capabilities.configuration.content.spring_files import (
     spring_documents,
 )
 from ssgovern.capabilities.configuration.items_for import READ
-from ssgovern.capabilities.configuration.limits import CONFIG_INLINE_BYTES_MAX
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.validating.validation import hidden
 from ssgovern.capabilities.spring_config import limits
 from ssgovern.capabilities.spring_config.precedence import (
@@ -32,6 +29,9 @@ from ssgovern.capabilities.spring_config.precedence import (
 )
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey, check_name
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.limits import CONFIG_INLINE_BYTES_MAX
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.transport.worker_queue import WorkerQueue

@@ -16,8 +16,6 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.zookeeper.folders import Children, with_children
 from ssgovern.capabilities.zookeeper.groups import ItemGroup, events_between, identity_of
 from ssgovern.capabilities.zookeeper.paths import CONFIG_GROUP
@@ -36,6 +34,8 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.topic_cache import CachedTopic

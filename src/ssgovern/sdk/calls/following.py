@@ -13,10 +13,6 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls, item_source
-from ssgovern.capabilities.configuration.sdk.following import ItemFollower
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
@@ -24,6 +20,10 @@ from ssgovern.runtime.tasks import TaskGroup, cancelled
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.following.view import CompanionRevisions
 from ssgovern.sdk.client.following.watch import ShardPattern
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.configuration import ConfigCalls, item_source
+from ssgovern.sdk.configuration.following import ItemFollower
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.enforcers.reports import REPORTED_BY_SDK
 from ssgovern.sdk.rules.language.items import item_group, item_prefix
 from ssgovern.sdk.rules.language.model import (

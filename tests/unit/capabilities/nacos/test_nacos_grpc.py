@@ -24,7 +24,6 @@ from support.nacos_clients import (
 from support.nodes import serving
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.grpc import holdings, server
@@ -33,6 +32,7 @@ from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.operating.subscribers import Delivery
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
 from ssgovern.server.api.foreign.port_loads import PortLoads
 from ssgovern.server.api.read_queue import ReadQueue

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from ssgovern.capabilities.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.capabilities.rollouts import limits, machine, verdicts, wording
 from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
@@ -17,6 +16,7 @@ from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rollouts.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.transitions import Seen
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
+from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.server.api.http.console.rendering import Assets, Renderer
 
 Answers = Mapping[str, str]

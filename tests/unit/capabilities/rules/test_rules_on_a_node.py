@@ -15,8 +15,6 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
 from ssgovern.capabilities.configuration.review.warnings import review
-from ssgovern.capabilities.configuration.sdk.review import reviewed
-from ssgovern.capabilities.configuration.sdk.values import Audience
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
@@ -31,6 +29,8 @@ from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.pairing import HOLD_S
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.sdk.configuration.review import reviewed
+from ssgovern.sdk.configuration.values import Audience
 from ssgovern.sdk.rules.language.model import RuleSet
 from ssgovern.server.service import push
 from ssgovern.sim.world.runtime import SimRuntime

@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 import time
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.sdk.configuration import limits
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

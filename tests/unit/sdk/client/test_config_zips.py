@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.zips import (
     Archive,
     ArchiveOptions,
@@ -20,9 +19,10 @@ from ssgovern.capabilities.configuration.content.zips import (
     Unpacked,
     write_archive,
 )
-from ssgovern.capabilities.configuration.sdk.syntax import plain_value
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.syntax import plain_value
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 
 def zipped(files: Mapping[str, bytes | str], **options: Any) -> io.BytesIO:

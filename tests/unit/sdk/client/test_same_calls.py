@@ -9,14 +9,14 @@ import pytest
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.capabilities.configuration.sdk.blocking import (
+from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
+from ssgovern.sdk.blocking.subscription import EventFeed
+from ssgovern.sdk.configuration.blocking import (
     Config,
     ConfigLayers,
     ConfigPrefix,
     Configuration,
 )
-from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
-from ssgovern.sdk.blocking.subscription import EventFeed
 
 PAIRS: list[tuple[Any, Any, set[str]]] = [
     # The last element lists async members that the blocking class does not need.

@@ -9,7 +9,6 @@ from support.nodes import Stage, config_of, run_world, serving
 from test_access_native import Raw, command, new_token, set_up
 
 import ssgovern
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.errors import (
     LimitExceededError,
@@ -17,6 +16,7 @@ from ssgovern.errors import (
     PermissionDeniedError,
     RevisionConflictError,
 )
+from ssgovern.sdk.configuration import limits
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
 

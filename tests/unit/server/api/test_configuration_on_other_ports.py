@@ -9,7 +9,7 @@ import pytest
 from support.foreign import Served, with_protocols
 from support.nacos_clients import nacos_port
 
-from ssgovern.capabilities.configuration import limits
+from ssgovern.sdk.configuration import limits
 from ssgovern.wire.pb import native_pb2
 
 SECRET = "hunter2"

@@ -12,7 +12,6 @@ from support.waiting import until
 from test_access_native import command, new_token, set_up
 
 import ssgovern
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.secrets import id_of
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.errors import (
@@ -21,6 +20,7 @@ from ssgovern.errors import (
     PermissionDeniedError,
     UnavailableError,
 )
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2

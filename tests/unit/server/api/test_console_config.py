@@ -16,9 +16,9 @@ from support.access_site import Guarded, bearer
 from support.streams import serving
 from support.web import in_loop
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.wire.pb import native_pb2

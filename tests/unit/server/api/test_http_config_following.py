@@ -11,11 +11,11 @@ from support.streams import serving
 from support.waiting import until
 from support.web import Site, in_loop
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.values import Change
+from ssgovern.sdk.configuration import limits
 
 CHANGES = "/api/v1/namespaces/prod/config-changes?prefix=shop-"
 ITEM = "/api/v1/namespaces/prod/config/default/shop-a"

@@ -12,10 +12,10 @@ from support.streams import serving
 from support.web import Site, in_loop
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

@@ -10,10 +10,10 @@ from support.nodes import config_of, run_world, serving
 from support.waiting import until
 
 import ssgovern
-from ssgovern.capabilities.configuration import limits
-from ssgovern.capabilities.configuration.sdk.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import configuration_pb2 as pb
 

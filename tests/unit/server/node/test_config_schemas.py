@@ -13,7 +13,6 @@ from support.logless_nodes import Lites, simulate_lites
 from support.nodes import config_of, run_world, serving
 
 import ssgovern
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.capabilities.configuration.validating.positions import place_of
 from ssgovern.capabilities.configuration.validating.validation import Text, Validation, validate
@@ -28,6 +27,7 @@ from ssgovern.errors import (
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sim.world.runtime import SimRuntime
 
 SETTINGS = {

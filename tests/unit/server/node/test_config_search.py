@@ -6,9 +6,9 @@ import pytest
 from support.nodes import config_of, run_world, serving
 
 import ssgovern
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.searching import SearchMatch, find
 from ssgovern.errors import LimitExceededError
+from ssgovern.sdk.configuration import limits
 from ssgovern.sim.world.runtime import SimRuntime
 
 

@@ -11,8 +11,6 @@ from support.waiting import until
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.errors import (
     ErrorCode,
     InvalidArgumentError,
@@ -22,6 +20,8 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
 from ssgovern.sim.world import streams
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.capability import request_to

@@ -25,9 +25,6 @@ from ssgovern.capabilities.configuration.commands.waiting import wait_for_progra
 from ssgovern.capabilities.configuration.commands.warnings import (
     strict_options,
 )
-from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.drafts import about_item
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.validating.validation import (
     WITH_SCHEMA,
     Text,
@@ -42,6 +39,9 @@ from ssgovern.cli.services.drain import missing
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import check_name
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration.content import type_of
+from ssgovern.sdk.configuration.drafts import about_item
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _HELP = """\b
 Examples:

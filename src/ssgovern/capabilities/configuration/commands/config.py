@@ -43,10 +43,6 @@ from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
     strict_options,
 )
-from ssgovern.capabilities.configuration.sdk.documents import audience_to_wire
-from ssgovern.capabilities.configuration.sdk.drafts import about_item
-from ssgovern.capabilities.configuration.sdk.review import reviewed
-from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -64,6 +60,10 @@ from ssgovern.cli.output import (
 from ssgovern.cli.services.drain import missing, print_unconfirmed, show_subscribers
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.documents import audience_to_wire
+from ssgovern.sdk.configuration.drafts import about_item
+from ssgovern.sdk.configuration.review import reviewed
+from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -19,9 +19,9 @@ from typing import IO, NamedTuple, Self
 
 import click
 
-from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.errors import NotFoundError, SsGovernError, UnavailableError
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.config import Config
 
 _AGAIN_S = 2.0
 _NOT_REPLACEABLE = (errno.EACCES, errno.EPERM, errno.EROFS, errno.EBUSY, errno.EINVAL)

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 import click
 
 from ssgovern.capabilities.configuration.commands.output import item_document, published_at
-from ssgovern.capabilities.configuration.sdk.values import ConfigItem
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, bytes_text, counted, print_json, print_table, visible
+from ssgovern.sdk.configuration.values import ConfigItem
 
 _NAMES_SHOWN = 10
 _REASONS = {"secret": "secret", "binary": "not UTF-8", "trial": "only the version on trial"}

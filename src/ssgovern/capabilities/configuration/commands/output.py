@@ -10,15 +10,15 @@ from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
 )
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
-from ssgovern.capabilities.configuration.sdk.values import (
+from ssgovern.cli.options import Target
+from ssgovern.cli.output import print_json, visible
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
+from ssgovern.sdk.configuration.values import (
     Audience,
     ChangeWarning,
     ConfigItem,
     ConfigVersion,
 )
-from ssgovern.cli.options import Target
-from ssgovern.cli.output import print_json, visible
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
 
 def warn_of_nacos_names(target: Target) -> None:

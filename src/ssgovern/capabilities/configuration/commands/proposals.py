@@ -11,13 +11,13 @@ from ssgovern.capabilities.configuration.commands.output import (
     published_at,
 )
 from ssgovern.capabilities.configuration.commands.text import note_if_binary, show_difference
-from ssgovern.capabilities.configuration.sdk.values import ConfigProposal
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table, visible
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.values import ConfigProposal
 
 _HELP = """\b
 An item is protected if a custom role grants `config-approve` for it. A change to it stays a

@@ -10,12 +10,12 @@ from ssgovern.capabilities.configuration.commands.text import encoding_option, r
 from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
 )
-from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.values import ConfigRelease
 
 _HELP = """\b
 Examples:

@@ -22,8 +22,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ssgovern.capabilities.configuration.commands.files import item_warnings, unwritable, write_file
-from ssgovern.capabilities.configuration.sdk.config import Config
-from ssgovern.capabilities.configuration.sdk.tree import Unconverted
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
@@ -33,6 +31,8 @@ from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Instance
 from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.config import Config
+from ssgovern.sdk.configuration.tree import Unconverted
 
 if TYPE_CHECKING:
     from jinja2 import Template

@@ -20,17 +20,17 @@ from ssgovern.capabilities.configuration.commands.warnings import (
     check_strictly,
     print_review,
 )
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.review import reviewed
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.release_publisher import ToRelease
+from ssgovern.sdk.configuration.review import reviewed
+from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 secret_option = click.option(

@@ -19,7 +19,7 @@ import jinja2
 from jinja2 import nodes
 from jinja2.compiler import CodeGenerator, Frame
 
-from ssgovern.capabilities.configuration.sdk.tree import Bare, plain
+from ssgovern.sdk.configuration.tree import Bare, plain
 
 _CALLED = "()"
 _DECIMAL = re.compile(r"-?[0-9]+\.[0-9]+")

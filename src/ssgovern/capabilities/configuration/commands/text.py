@@ -12,7 +12,6 @@ from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.difference import (
     DiffLine,
     difference,
@@ -20,9 +19,6 @@ from ssgovern.capabilities.configuration.content.difference import (
     side_by_side,
 )
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.content import check_size
-from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.capabilities.configuration.validating.validation import hidden
 from ssgovern.cli.output import columns_of, toned, visible
 from ssgovern.errors import (
@@ -31,6 +27,10 @@ from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
 )
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.content import check_size
+from ssgovern.sdk.configuration.syntax import check_syntax
 
 _TONES = {"+": "good", "-": "bad", "@": "dim"}
 _GUTTER = " | "

@@ -38,9 +38,6 @@ from ssgovern.capabilities.configuration.content.zips import (
     ExportChoice,
     write_archive,
 )
-from ssgovern.capabilities.configuration.sdk.configuration import Configuration
-from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.values import ConfigItem, ConfigVersion
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
@@ -53,6 +50,9 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey, check_name
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.content import type_of
+from ssgovern.sdk.configuration.values import ConfigItem, ConfigVersion
 
 _FAULTS_SHOWN = 20
 _GROUPS_SHOWN = 5

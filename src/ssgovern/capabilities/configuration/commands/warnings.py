@@ -7,8 +7,8 @@ from typing import ParamSpec, TypeVar
 
 import click
 
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.cli.output import counted, visible
+from ssgovern.sdk.configuration.values import ChangeWarning
 
 P = ParamSpec("P")
 T = TypeVar("T")

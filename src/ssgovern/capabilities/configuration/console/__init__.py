@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 from ssgovern.capability import LazyModule
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.api.http.console.extensions import ConsoleExtension, ServiceTab
 
 if TYPE_CHECKING:

@@ -13,7 +13,6 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
@@ -23,10 +22,11 @@ from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import page_of_items
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.drafts import new_version
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -8,7 +8,6 @@ from urllib.parse import unquote
 from starlette.responses import JSONResponse, Response
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console.queries import waiting_in
 from ssgovern.capabilities.configuration.console.searches import (
     Found,
@@ -21,6 +20,7 @@ from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFo
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import LimitExceededError, SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.namespaces import ALL, has_right_in
 from ssgovern.server.api.http.console.rendering import View, add_list, dom_id, part

@@ -17,7 +17,6 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.console import listing, overview
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
@@ -44,8 +43,6 @@ from ssgovern.capabilities.configuration.items_for import (
     READ_SECRET,
     ItemsFor,
 )
-from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -54,6 +51,9 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.content import type_of
+from ssgovern.sdk.configuration.syntax import TYPES
 from ssgovern.server.api.http.console.calls import (
     ConsoleCall,
     form_of,

@@ -15,10 +15,10 @@ from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
 from ssgovern.capabilities.configuration.http.proposals import proposals_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.review.warnings import may_warn
-from ssgovern.capabilities.configuration.sdk.review import incomplete
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.sdk.configuration.review import incomplete
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.site import Site
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from urllib.parse import unquote
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -15,7 +15,6 @@ from functools import partial
 
 from starlette.responses import Response
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.console.batches import (
     Batch,
     Batches,
@@ -34,9 +33,10 @@ from ssgovern.capabilities.configuration.content.zips import (
 )
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
-from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.documents import version_from_wire
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.namespaces import ALL, has_right_in
 from ssgovern.server.api.http.console.site import Site, html

@@ -18,8 +18,8 @@ from ssgovern.capabilities.configuration.content.layouts import (
     noise_in,
 )
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
-from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.content import type_of
 
 _DEFINITION = ".appnamespace.metadata"
 """The suffix of `APP+NAMESPACE`, a file that names the application which owns a namespace."""

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from itertools import islice, zip_longest
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.difference import is_binary
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.service.audit import Changed
 from ssgovern.wire.pb import configuration_pb2 as pb
 

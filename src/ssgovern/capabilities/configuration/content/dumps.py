@@ -6,7 +6,6 @@ import zipfile
 from collections import defaultdict
 from typing import IO
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.layouts import (
     NACOS_GROUP,
     PUBLIC,
@@ -18,9 +17,10 @@ from ssgovern.capabilities.configuration.content.layouts import (
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.capabilities.configuration.content.sql import SqlRow, rows_in
 from ssgovern.capabilities.configuration.content.zips import Unpacked, naming
-from ssgovern.capabilities.configuration.sdk.content import check_size
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.content import check_size
 
 _ITEMS, _TAGS = "config_info", "config_tags_relation"
 _COLUMNS = {

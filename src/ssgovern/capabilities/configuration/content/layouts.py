@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES, parse_documents
-from ssgovern.capabilities.configuration.sdk.tree import Tagged, plain
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration.syntax import TYPES, parse_documents
+from ssgovern.sdk.configuration.tree import Tagged, plain
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 NACOS_GROUP = "DEFAULT_GROUP"
 """Nacos's clients that ask for this group read our default group."""

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.layouts import (
     ArchiveListing,
     Packed,
@@ -27,9 +26,10 @@ from ssgovern.capabilities.configuration.content.spring_files import (
 )
 from ssgovern.capabilities.configuration.content.winners import RankedFile, changed_winners
 from ssgovern.capabilities.configuration.content.zips import Unpacked, naming
-from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
-from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.content import check_size, type_of
+from ssgovern.sdk.configuration.syntax import is_syntax_error
 
 _APPLICATION = "{application}"
 _SHARED = re.compile(r"application(?=[-.])")

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from functools import reduce
 from typing import Any, NamedTuple, TypeAlias
 
-from ssgovern.capabilities.configuration.limits import CONFIG_WRITTEN_OUT_MAX
-from ssgovern.capabilities.configuration.sdk.syntax import parse_documents
-from ssgovern.capabilities.configuration.sdk.tree import Bare, is_null, relaxed
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.limits import CONFIG_WRITTEN_OUT_MAX
+from ssgovern.sdk.configuration.syntax import parse_documents
+from ssgovern.sdk.configuration.tree import Bare, is_null, relaxed
 
 EXTENSIONS = (".properties", ".yml", ".yaml")
 """Of files that differ only in their extension, the earlier one wins."""

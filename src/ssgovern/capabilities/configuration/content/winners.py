@@ -13,9 +13,9 @@ from ssgovern.capabilities.configuration.content.spring_files import (
     EXTENSIONS,
     SpringDocument,
 )
-from ssgovern.capabilities.configuration.sdk.profiles import holds
-from ssgovern.capabilities.configuration.sdk.tree import relaxed
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.profiles import holds
+from ssgovern.sdk.configuration.tree import relaxed
 
 _SHARED = "application"
 

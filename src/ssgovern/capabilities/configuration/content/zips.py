@@ -15,7 +15,6 @@ from contextlib import contextmanager
 from typing import IO, NamedTuple
 from zlib import error as DeflateError  # noqa: N812
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.apollo import (
     apollo_content,
     is_apollo,
@@ -40,9 +39,10 @@ from ssgovern.capabilities.configuration.content.saved_files import (
     is_chinese,
     read_saved,
 )
-from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.content import check_size, type_of
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _IN_UTF8 = 1 << 11
 _ENCRYPTED = 1

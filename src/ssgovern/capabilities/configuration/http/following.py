@@ -13,7 +13,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, items, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, PRESENT
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -25,6 +24,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.following import follow

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from typing import NamedTuple, cast
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.items_for import NEWEST, READ_SECRET, ItemsFor
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.sdk.client.operating.pages import merge_pages
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.problems import RefusedError

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.http import (
     bodies,
     followers,
@@ -13,6 +12,7 @@ from ssgovern.capabilities.configuration.http import (
     releases,
 )
 from ssgovern.errors import ErrorCode
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
 from ssgovern.server.api.http.parameters import ChangesQuery
 

@@ -7,8 +7,8 @@ from typing import Annotated
 from pydantic import Field
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http.bodies import ConfigAudience, ConfigType
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.parameters import Ask, Name, PageQuery, Query
 
 

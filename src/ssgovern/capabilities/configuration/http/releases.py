@@ -5,10 +5,10 @@ from __future__ import annotations
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.release_publisher import ToRelease
+from ssgovern.sdk.configuration.values import ConfigRelease
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import ApiRequest

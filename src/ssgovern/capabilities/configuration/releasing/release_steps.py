@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
@@ -19,6 +18,7 @@ from ssgovern.core.replication.primary import Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ServiceKey, ShardId, check_name, check_text, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.service import validation
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -11,7 +11,6 @@ import asyncio
 import logging
 from collections.abc import Hashable
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.releasing.releases import (
     Attempt,
@@ -23,6 +22,7 @@ from ssgovern.core.replication.primary import NO_WAITER
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.transport.worker_queue import WorkerQueue
 
 

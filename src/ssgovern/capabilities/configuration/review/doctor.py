@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from ssgovern.capabilities.configuration.review.warnings import may_warn
-from ssgovern.capabilities.configuration.sdk.review import reviewed
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.server.health.findings import Finding
 
 

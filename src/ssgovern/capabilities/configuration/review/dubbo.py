@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from difflib import get_close_matches
 
-from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error, plain_value
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.configuration.syntax import is_syntax_error, plain_value
 
 _KEYS = "configVersion scope key enabled force runtime priority dynamic valid rawRule"
 _LISTS = {

@@ -12,18 +12,18 @@ from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
 from ssgovern.capabilities.configuration.review import dubbo
 from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
-from ssgovern.capabilities.configuration.sdk.content import INVALID_AS
-from ssgovern.capabilities.configuration.sdk.documents import version_from_wire
-from ssgovern.capabilities.configuration.sdk.review import incomplete
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capability import capabilities
 from ssgovern.errors import LimitExceededError, NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.content import INVALID_AS
+from ssgovern.sdk.configuration.documents import version_from_wire
+from ssgovern.sdk.configuration.review import incomplete
+from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
-from ssgovern.capabilities.configuration.sdk.config import Config
-from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
-from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
 from ssgovern.capabilities.configuration.simulated.ledger import ItemsLedger
 from ssgovern.errors import ErrorCode, RevisionConflictError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.registry import connect
+from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
+from ssgovern.sdk.configuration.config import Config
+from ssgovern.sdk.configuration.prefix import ConfigPrefix
+from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import EXCUSES, Stage
 from ssgovern.sim.plans import ClientPlan

@@ -7,12 +7,12 @@ briefly. If a fetch fails, the expired copy stays in use.
 
 from __future__ import annotations
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.validating.validation import Text
 from ssgovern.errors import UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration import limits
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb
 

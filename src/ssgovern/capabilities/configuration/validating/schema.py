@@ -22,11 +22,11 @@ from referencing import Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import specification_with
 
-from ssgovern.capabilities.configuration.sdk import profiles
-from ssgovern.capabilities.configuration.sdk.syntax import parse_documents, plain_value
-from ssgovern.capabilities.configuration.sdk.tree import Tagged, is_null, merged, plain
 from ssgovern.capabilities.configuration.validating.positions import place_of
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration import profiles
+from ssgovern.sdk.configuration.syntax import parse_documents, plain_value
+from ssgovern.sdk.configuration.tree import Tagged, is_null, merged, plain
 
 _ERRORS_MAX = 100
 """Maximum number of validation errors examined; only the most relevant one is reported."""

@@ -10,11 +10,11 @@ from importlib import import_module
 from types import ModuleType
 from typing import NamedTuple, cast
 
-from ssgovern.capabilities.configuration import limits
-from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.capabilities.configuration.validating.formats import Compilation
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.syntax import check_syntax
 
 _GRAMMAR = "rfc3987_syntax"
 WITH_SCHEMA = ("json", "yaml", "toml", "properties")

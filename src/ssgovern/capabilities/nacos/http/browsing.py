@@ -11,7 +11,6 @@ from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.fields import Fields
 from ssgovern.capabilities.nacos.http.call import NacosCall, unsupported
@@ -25,6 +24,7 @@ from ssgovern.capabilities.nacos.names import (
 )
 from ssgovern.errors import LimitExceededError, NotFoundError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.http import Response
 
 T = TypeVar("T")

@@ -9,7 +9,6 @@ from functools import partial
 from http import HTTPStatus
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.nacos.fields import Fields, as_naming_v1
 from ssgovern.capabilities.nacos.http import browsing, catalogue, configs, namespaces, services
 from ssgovern.capabilities.nacos.http.call import (
@@ -28,6 +27,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign import tickets
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.http import (

@@ -13,7 +13,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.proxy.agent.hosts import HostNames, UnresolvedNames
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
@@ -26,6 +25,7 @@ from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
+from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.rules.language.model import RuleSet
 
 SourceForm = Literal["own", "callee", "host"]

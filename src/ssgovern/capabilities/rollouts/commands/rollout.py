@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, get_args
 import click
 
 from ssgovern.capabilities.configuration.commands.text import read_text
-from ssgovern.capabilities.configuration.sdk.values import Audience
 from ssgovern.capabilities.rollouts.signs import SignName
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.cli.connection import connected
@@ -21,6 +20,7 @@ from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.values import Audience
 from ssgovern.sdk.rules.language import values
 
 if TYPE_CHECKING:

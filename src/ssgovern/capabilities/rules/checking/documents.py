@@ -11,7 +11,6 @@ from itertools import chain
 from math import inf
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.validating.formats import ItemFormat, Surroundings
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
@@ -20,6 +19,7 @@ from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rul
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import Demand, ServiceKey
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName, item_group
 from ssgovern.sdk.rules.language.model import (

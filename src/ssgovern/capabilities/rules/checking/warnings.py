@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from difflib import get_close_matches
 from itertools import pairwise
 
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.capabilities.rules.checking import hazards
 from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import Instance
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.matching import (

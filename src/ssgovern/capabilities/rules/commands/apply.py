@@ -13,7 +13,6 @@ from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
     strict_options,
 )
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.commands.results import (
@@ -39,6 +38,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
 from ssgovern.cli.services.groups import print_group_advice
 from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language.items import DocumentName
 
 paths_argument = click.argument(

@@ -13,7 +13,6 @@ from ssgovern.capabilities.configuration.commands.output import audience_text
 from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
 )
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.rules.commands.statuses import (
     print_after_change,
     statuses_after_change,
@@ -30,6 +29,7 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing, print_warnings
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
+from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
 

@@ -15,7 +15,6 @@ from ssgovern.capabilities.configuration.commands.warnings import (
     check_strictly,
     strict_options,
 )
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.checking.warnings import (
@@ -51,6 +50,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Instance
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.enforcers.reports import gaps_in
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.console.texts import TEXTS
 from ssgovern.capability import LazyModule
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.console.extensions import ConsoleExtension, ServiceTab
 
 if TYPE_CHECKING:

@@ -17,10 +17,8 @@ from urllib.parse import quote, unquote
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.items_for import PUBLISH
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning, ConfigVersion
 from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
@@ -35,6 +33,8 @@ from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
 )
+from ssgovern.sdk.configuration import limits as config_limits
+from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules import limits as rule_limits
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, LimitRule

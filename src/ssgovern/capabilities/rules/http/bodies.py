@@ -7,8 +7,8 @@ from typing import ClassVar, Literal
 from pydantic import Field
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.bodies import Body
 from ssgovern.server.api.http.parameters import Ask, Name, Query
 

@@ -8,7 +8,6 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
 from ssgovern.capabilities.rules.checking.warnings import SWITCH_OFF
@@ -22,6 +21,7 @@ from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.capabilities.rules.store import RuleStore, audited_change
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from importlib import import_module
 
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.errors import ErrorCode
+from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import (

@@ -7,15 +7,6 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from ssgovern.capabilities.configuration.sdk.placeholders import Placeholders
-from ssgovern.capabilities.configuration.sdk.profiles import (
-    active_profiles,
-    condition_of,
-    filled,
-    holds,
-)
-from ssgovern.capabilities.configuration.sdk.syntax import parse_documents
-from ssgovern.capabilities.configuration.sdk.tree import relaxed
 from ssgovern.capabilities.rules.importers.conversion import (
     Conversion,
     ForeignFields,
@@ -23,6 +14,15 @@ from ssgovern.capabilities.rules.importers.conversion import (
     Plain,
 )
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.configuration.placeholders import Placeholders
+from ssgovern.sdk.configuration.profiles import (
+    active_profiles,
+    condition_of,
+    filled,
+    holds,
+)
+from ssgovern.sdk.configuration.syntax import parse_documents
+from ssgovern.sdk.configuration.tree import relaxed
 
 _STEP = re.compile(r"\[([^\]]*)\]|([^.\[]+)")
 _UNITS_MS = {"ns": 1e-6, "us": 1e-3, "ms": 1, "s": 1e3, "m": 6e4, "h": 3.6e6, "d": 8.64e7}

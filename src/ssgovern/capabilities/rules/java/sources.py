@@ -13,12 +13,12 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message
 
 from ssgovern.capabilities.configuration.items_for import ItemsFor
-from ssgovern.capabilities.configuration.sdk.documents import version_from_wire, versions_in
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.configuration.documents import version_from_wire, versions_in
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
 from ssgovern.sdk.rules.language.parsing import read_canonical

@@ -14,7 +14,6 @@ import zlib
 from collections.abc import Awaitable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import holding, noticing, outbox, watching
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
@@ -39,6 +38,7 @@ from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.configuration import limits as config_limits
 
 log = logging.getLogger("ssgovern.alarms")
 

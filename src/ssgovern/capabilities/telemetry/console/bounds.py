@@ -48,8 +48,8 @@ class NamespaceBounds(NamedTuple):
 def read_bounds(content: bytes) -> NamespaceBounds:
     """Parse the item. A wrong line is ignored, and named in `fault`."""
     # Imported here, so that a node does not have to load the rule language at startup.
-    from ssgovern.capabilities.configuration.sdk.properties import properties_documents
-    from ssgovern.capabilities.configuration.sdk.tree import ParseError
+    from ssgovern.sdk.configuration.properties import properties_documents
+    from ssgovern.sdk.configuration.tree import ParseError
     from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration, share
 
     try:

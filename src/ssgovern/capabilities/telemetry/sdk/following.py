@@ -13,10 +13,6 @@ import logging
 import threading
 from collections.abc import Mapping
 
-from ssgovern.capabilities.configuration.sdk.configuration import item_source
-from ssgovern.capabilities.configuration.sdk.following import ItemFollower
-from ssgovern.capabilities.configuration.sdk.reading import Reader
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
 from ssgovern.capabilities.telemetry.sdk.settings import (
@@ -31,6 +27,10 @@ from ssgovern.model.topics import Usage
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.connecting.addresses import parse_addresses
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.configuration import item_source
+from ssgovern.sdk.configuration.following import ItemFollower
+from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.reporter")
 

@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
-from ssgovern.capabilities.configuration.sdk.model import converted
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.model import converted
 from ssgovern.sdk.hooks.declared.encoding import SCALARS, as_json, as_path, as_text
 
 _PLACEHOLDER = re.compile(r"\{(\w+)(:path)?\}")

@@ -13,13 +13,13 @@ from support.foreign import GUARDED, Served
 from support.nacos_clients import with_nacos
 
 import ssgovern
-from ssgovern.capabilities.configuration import limits
 from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
 )
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.configuration import limits
 
 CONFIGS = "/nacos/v1/cs/configs"
 LIMITS, ROUTES = "@orders/ssg-rules.limit.yaml", "@orders/ssg-rules.route.yaml"

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from ssgovern.capabilities.configuration import limits as config_limits
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import machine, outbox, readings, surveying
@@ -42,6 +41,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
+from ssgovern.sdk.configuration import limits as config_limits
 
 START_MS = 1_800_000_000_000
 RULE = (

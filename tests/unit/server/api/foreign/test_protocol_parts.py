@@ -15,9 +15,6 @@ from support.ports import free_port
 
 from ssgovern.capabilities.configuration.cached_items import CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
-from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
@@ -31,6 +28,9 @@ from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.registering.registrar import Registrar
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.release_publisher import ToRelease
+from ssgovern.sdk.configuration.syntax import is_syntax_error
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import ConnectionLeases, Write
 from ssgovern.server.api.foreign.context import ProtocolContext

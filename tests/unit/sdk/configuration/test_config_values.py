@@ -16,12 +16,12 @@ import msgspec
 import pydantic
 import pytest
 
-from ssgovern.capabilities.configuration.sdk.content import type_of
-from ssgovern.capabilities.configuration.sdk.reading import Reader
-from ssgovern.capabilities.configuration.sdk.tree import Tagged
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.validating.schema import check_fits
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.content import type_of
+from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.tree import Tagged
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 T = TypeVar("T")
 FAULT = object()

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.configuration import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.sdk.configuration import limits
 
 _TYPES = {
     "json": "json",

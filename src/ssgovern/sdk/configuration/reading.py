@@ -12,15 +12,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk import profiles as spring
-from ssgovern.capabilities.configuration.sdk.binding import Binder
-from ssgovern.capabilities.configuration.sdk.fields import kind_of
-from ssgovern.capabilities.configuration.sdk.model import Converter
-from ssgovern.capabilities.configuration.sdk.placeholders import Placeholders
-from ssgovern.capabilities.configuration.sdk.syntax import is_syntax_error, parse_documents
-from ssgovern.capabilities.configuration.sdk.tree import EMPTY, ParseError, merged
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration import profiles as spring
+from ssgovern.sdk.configuration.binding import Binder
+from ssgovern.sdk.configuration.fields import kind_of
+from ssgovern.sdk.configuration.model import Converter
+from ssgovern.sdk.configuration.placeholders import Placeholders
+from ssgovern.sdk.configuration.syntax import is_syntax_error, parse_documents
+from ssgovern.sdk.configuration.tree import EMPTY, ParseError, merged
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 

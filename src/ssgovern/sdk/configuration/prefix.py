@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Generic, TypeVar
 
-from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
-from ssgovern.capabilities.configuration.sdk.listeners import Listeners
-from ssgovern.capabilities.configuration.sdk.reading import Reader
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
 from ssgovern.model.topics import Usage
+from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.listeners import Listeners
+from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 

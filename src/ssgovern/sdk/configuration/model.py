@@ -13,15 +13,16 @@ import re
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk.binding import Binder, child_path, fault_at
-from ssgovern.capabilities.configuration.sdk.fields import Kind, kind_of, validator_of
-from ssgovern.capabilities.configuration.sdk.scalars import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.binding import Binder, child_path, fault_at
+from ssgovern.sdk.configuration.fields import Kind, kind_of, validator_of
+from ssgovern.sdk.configuration.scalars import (
     AmbiguityError,
     MismatchError,
     choice,
     scalar,
 )
-from ssgovern.capabilities.configuration.sdk.tree import (
+from ssgovern.sdk.configuration.tree import (
     EMPTY,
     Bare,
     Private,
@@ -31,7 +32,6 @@ from ssgovern.capabilities.configuration.sdk.tree import (
     plain,
     walk,
 )
-from ssgovern.errors import InvalidArgumentError
 
 T = TypeVar("T")
 

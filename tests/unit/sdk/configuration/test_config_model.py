@@ -11,14 +11,14 @@ import pydantic
 import pytest
 import yaml
 
-from ssgovern.capabilities.configuration.limits import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration import yaml_syntax
+from ssgovern.sdk.configuration.limits import (
     CONFIG_CONTENT_BYTES_MAX,
     CONFIG_WRITTEN_OUT_MAX,
 )
-from ssgovern.capabilities.configuration.sdk import yaml_syntax
-from ssgovern.capabilities.configuration.sdk.model import converted
-from ssgovern.capabilities.configuration.sdk.syntax import plain_value
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.model import converted
+from ssgovern.sdk.configuration.syntax import plain_value
 
 
 class Level(Enum):

@@ -15,8 +15,8 @@ from collections import abc
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 
-from ssgovern.capabilities.configuration.sdk.tree import Unconverted
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.tree import Unconverted
 
 _WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
 _READERS = ("BeforeValidator", "PlainValidator", "WrapValidator", "Json")

@@ -11,7 +11,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 
-from ssgovern.capabilities.configuration.sdk.tree import Bare, is_null, plain, relaxed
+from ssgovern.sdk.configuration.tree import Bare, is_null, plain, relaxed
 
 _BOOLEANS = {
     **dict.fromkeys(("true", "yes", "on", "1"), True),

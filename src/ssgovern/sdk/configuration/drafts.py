@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ssgovern.capabilities.configuration.sdk.content import bytes_of, check_size, type_of
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.configuration.content import bytes_of, check_size, type_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -11,13 +11,13 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
-from ssgovern.capabilities.configuration.sdk.listeners import Listeners
-from ssgovern.capabilities.configuration.sdk.reading import Reader
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
+from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.listeners import Listeners
+from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 

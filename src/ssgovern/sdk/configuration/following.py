@@ -12,14 +12,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.atomicity import ItemState, missing_members, usable
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
-from ssgovern.capabilities.configuration.sdk.documents import (
-    prepared_in,
-    versions_in,
-    write_version,
-)
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.model.topics import Usage
@@ -28,6 +20,14 @@ from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Target, Watch
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.values import Change
+from ssgovern.sdk.configuration.atomicity import ItemState, missing_members, usable
+from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
+from ssgovern.sdk.configuration.documents import (
+    prepared_in,
+    versions_in,
+    write_version,
+)
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 Fetch = Callable[[str, int], Awaitable[ConfigVersion]]
 """Reads a version of an item with its content."""

@@ -13,16 +13,16 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk.config import OnChange
-from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
-from ssgovern.capabilities.configuration.sdk.listeners import Listeners
-from ssgovern.capabilities.configuration.sdk.profiles import is_series
-from ssgovern.capabilities.configuration.sdk.reading import Parsed, Reader
-from ssgovern.capabilities.configuration.sdk.tree import EMPTY, relaxed, walk
-from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.topics import Usage, split_group
+from ssgovern.sdk.configuration.config import OnChange
+from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.listeners import Listeners
+from ssgovern.sdk.configuration.profiles import is_series
+from ssgovern.sdk.configuration.reading import Parsed, Reader
+from ssgovern.sdk.configuration.tree import EMPTY, relaxed, walk
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 

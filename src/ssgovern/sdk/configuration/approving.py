@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.configuration.sdk.documents import (
-    proposal_from_wire,
-    version_from_wire,
-)
-from ssgovern.capabilities.configuration.sdk.values import ConfigProposal, ConfigVersion
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.configuration.documents import (
+    proposal_from_wire,
+    version_from_wire,
+)
+from ssgovern.sdk.configuration.values import ConfigProposal, ConfigVersion
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

@@ -10,30 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar, cast, overload
 
-from ssgovern.capabilities.configuration.limits import CONFIG_REVIEW_MS, CONFIG_REVIEW_MS_MAX
-from ssgovern.capabilities.configuration.sdk.approving import Approving
-from ssgovern.capabilities.configuration.sdk.atomicity import ItemState
-from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
-from ssgovern.capabilities.configuration.sdk.config import Config
-from ssgovern.capabilities.configuration.sdk.content import bytes_of
-from ssgovern.capabilities.configuration.sdk.documents import (
-    audience_to_wire,
-    version_from_wire,
-)
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.capabilities.configuration.sdk.following import ItemSource
-from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers, scoped_items
-from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
-from ssgovern.capabilities.configuration.sdk.reading import Reader
-from ssgovern.capabilities.configuration.sdk.releases import ReleaseCalls
-from ssgovern.capabilities.configuration.sdk.review import as_published, ask_review, reviewed
-from ssgovern.capabilities.configuration.sdk.values import (
-    Audience,
-    ChangeWarning,
-    ConfigItem,
-    ConfigRelease,
-    ConfigVersion,
-)
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, check_name, check_prefix
 from ssgovern.sdk.client import arguments
@@ -41,6 +17,30 @@ from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.operating.delivery import OnDelivery
 from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers
+from ssgovern.sdk.configuration.approving import Approving
+from ssgovern.sdk.configuration.atomicity import ItemState
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.configuration.config import Config
+from ssgovern.sdk.configuration.content import bytes_of
+from ssgovern.sdk.configuration.documents import (
+    audience_to_wire,
+    version_from_wire,
+)
+from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.following import ItemSource
+from ssgovern.sdk.configuration.layers import ConfigLayers, scoped_items
+from ssgovern.sdk.configuration.limits import CONFIG_REVIEW_MS, CONFIG_REVIEW_MS_MAX
+from ssgovern.sdk.configuration.prefix import ConfigPrefix
+from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.releases import ReleaseCalls
+from ssgovern.sdk.configuration.review import as_published, ask_review, reviewed
+from ssgovern.sdk.configuration.values import (
+    Audience,
+    ChangeWarning,
+    ConfigItem,
+    ConfigRelease,
+    ConfigVersion,
+)
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

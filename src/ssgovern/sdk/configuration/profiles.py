@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any
 
-from ssgovern.capabilities.configuration.sdk.tree import is_null, merged, relaxed, walk
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.tree import is_null, merged, relaxed, walk
 
 _CONDITIONS = ("spring.config.activate.onprofile", "spring.profiles")
 _PLATFORM = "spring.config.activate.oncloudplatform"

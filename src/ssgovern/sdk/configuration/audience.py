@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.values import Audience
+from ssgovern.sdk.configuration.values import Audience
 
 
 class AudienceIdentity(NamedTuple):

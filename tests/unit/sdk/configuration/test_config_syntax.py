@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from ssgovern.capabilities.configuration.sdk.syntax import check_syntax, plain_value
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.syntax import check_syntax, plain_value
 
 
 def refusal(content: bytes | str, type_: str) -> InvalidArgumentError:

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.sdk.values import ConfigMember, ConfigVersion
 from ssgovern.model import LogPosition
+from ssgovern.sdk.configuration.values import ConfigMember, ConfigVersion
 
 
 class ItemState(NamedTuple):

@@ -6,21 +6,21 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
-from ssgovern.capabilities.configuration.sdk.config import Config as AsyncConfig
-from ssgovern.capabilities.configuration.sdk.config import OnChange
-from ssgovern.capabilities.configuration.sdk.configuration import (
-    Configuration as AsyncConfiguration,
-)
-from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers as AsyncConfigLayers
-from ssgovern.capabilities.configuration.sdk.prefix import ConfigChange
-from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix as AsyncConfigPrefix
-from ssgovern.capabilities.configuration.sdk.values import (
-    ConfigVersion,
-)
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.blocking.thread import LoopThread
 from ssgovern.sdk.blocking.wrappers import Attribute, Wrapper, closes, reads, runs, waits
 from ssgovern.sdk.client import registry as client
+from ssgovern.sdk.configuration.config import Config as AsyncConfig
+from ssgovern.sdk.configuration.config import OnChange
+from ssgovern.sdk.configuration.configuration import (
+    Configuration as AsyncConfiguration,
+)
+from ssgovern.sdk.configuration.layers import ConfigLayers as AsyncConfigLayers
+from ssgovern.sdk.configuration.prefix import ConfigChange
+from ssgovern.sdk.configuration.prefix import ConfigPrefix as AsyncConfigPrefix
+from ssgovern.sdk.configuration.values import (
+    ConfigVersion,
+)
 
 T = TypeVar("T")
 

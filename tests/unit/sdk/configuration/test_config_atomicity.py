@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ssgovern.capabilities.configuration.sdk.atomicity import ItemState, usable
-from ssgovern.capabilities.configuration.sdk.values import (
+from ssgovern.model import LogPosition
+from ssgovern.sdk.configuration.atomicity import ItemState, usable
+from ssgovern.sdk.configuration.values import (
     ConfigMember,
     ConfigRelease,
     ConfigVersion,
 )
-from ssgovern.model import LogPosition
 
 ALL: Callable[[str], bool] = lambda _: True  # noqa: E731
 

@@ -14,17 +14,17 @@ from collections.abc import Callable
 from typing import Any, NoReturn
 from xml.parsers import expat
 
-from ssgovern.capabilities.configuration.sdk.profiles import combined
-from ssgovern.capabilities.configuration.sdk.properties import properties_documents
-from ssgovern.capabilities.configuration.sdk.tree import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.profiles import combined
+from ssgovern.sdk.configuration.properties import properties_documents
+from ssgovern.sdk.configuration.tree import (
     Bare,
     ParseError,
     duplicate,
     place_at,
     plain,
 )
-from ssgovern.capabilities.configuration.sdk.yaml_syntax import yaml_documents
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.yaml_syntax import yaml_documents
 from ssgovern.text import looks_like
 
 TYPES = ("text", "json", "yaml", "toml", "properties", "xml")

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from types import MappingProxyType
 
-from ssgovern.capabilities.configuration.sdk.values import (
+from ssgovern.model import LogPosition
+from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.configuration.values import (
     Audience,
     ConfigMember,
     ConfigProposal,
     ConfigRelease,
     ConfigVersion,
 )
-from ssgovern.model import LogPosition
-from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 

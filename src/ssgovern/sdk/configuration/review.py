@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from ssgovern.capabilities.configuration import limits
-from ssgovern.capabilities.configuration.sdk.values import ChangeWarning
 from ssgovern.errors import SsGovernError
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.configuration import limits
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 INCOMPLETE = "review-incomplete"

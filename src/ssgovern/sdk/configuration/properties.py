@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from ssgovern.capabilities.configuration.sdk.tree import ParseError
+from ssgovern.sdk.configuration.tree import ParseError
 
 _BLANKS = " \t\f"
 _LINE_END = re.compile(r"\r\n?|\n")

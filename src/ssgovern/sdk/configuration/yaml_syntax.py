@@ -11,8 +11,9 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from ssgovern.capabilities.configuration.limits import CONFIG_WRITTEN_OUT_MAX
-from ssgovern.capabilities.configuration.sdk.tree import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.limits import CONFIG_WRITTEN_OUT_MAX
+from ssgovern.sdk.configuration.tree import (
     EMPTY,
     Bare,
     ParseError,
@@ -21,7 +22,6 @@ from ssgovern.capabilities.configuration.sdk.tree import (
     place_at,
     plain,
 )
-from ssgovern.errors import InvalidArgumentError
 
 _STANDARD = "tag:yaml.org,2002:"
 _SCALAR_TAGS = {

@@ -11,9 +11,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from ssgovern.capabilities.configuration.sdk.fields import Kind, kind_of
-from ssgovern.capabilities.configuration.sdk.tree import EMPTY, Tagged, relaxed
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.fields import Kind, kind_of
+from ssgovern.sdk.configuration.tree import EMPTY, Tagged, relaxed
 
 _STEP = re.compile(r"[.\[]")
 _BRACKETED = re.compile(r"\[([^\]]*)\](?:\.(.+)|(\[.+))?", re.DOTALL)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ssgovern.capabilities.configuration.sdk.documents import release_from_wire
-from ssgovern.capabilities.configuration.sdk.drafts import new_version
-from ssgovern.capabilities.configuration.sdk.release_publisher import ReleasePublisher, ToRelease
-from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.configuration.documents import release_from_wire
+from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.release_publisher import ReleasePublisher, ToRelease
+from ssgovern.sdk.configuration.values import ConfigRelease
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 

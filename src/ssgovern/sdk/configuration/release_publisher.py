@@ -16,9 +16,6 @@ from typing import NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.capabilities.configuration.sdk.documents import release_from_wire
-from ssgovern.capabilities.configuration.sdk.drafts import about_item
-from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.errors import (
     InvalidArgumentError,
     RevisionConflictError,
@@ -28,6 +25,9 @@ from ssgovern.errors import (
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.configuration.documents import release_from_wire
+from ssgovern.sdk.configuration.drafts import about_item
+from ssgovern.sdk.configuration.values import ConfigRelease
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2

@@ -6,8 +6,9 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ssgovern.capabilities.configuration.limits import CONFIG_WRITTEN_OUT_MAX
-from ssgovern.capabilities.configuration.sdk.tree import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.configuration.limits import CONFIG_WRITTEN_OUT_MAX
+from ssgovern.sdk.configuration.tree import (
     EMPTY,
     Private,
     Tagged,
@@ -15,7 +16,6 @@ from ssgovern.capabilities.configuration.sdk.tree import (
     relaxed,
     walk,
 )
-from ssgovern.errors import InvalidArgumentError
 
 _START = re.compile(r"\\?\$\{")
 _BRACE = re.compile(r"[{}:]")
