@@ -17,9 +17,9 @@ from benchmarks.load import LoadError
 from benchmarks.peers import dtm
 from benchmarks.report import Figure, NotMeasured, Result, Unit
 from benchmarks.saga_load import AT_ONCE
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.worker import Worker
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _OPEN, _AT_ONCE = 100_000, 256

@@ -34,7 +34,7 @@ import keep_telemetry_format
 import ssgovern
 from ssgovern import CheckState, HealthCheck
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.capabilities.transactions.client import Coordinator
+from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 PORTS = (17690, 17692, 17694)

@@ -28,9 +28,6 @@ if TYPE_CHECKING:
     from ssgovern import httpx2 as httpx2
     from ssgovern import requests as requests
     from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
-    from ssgovern.capabilities.transactions.sdk.resources import Resource
-    from ssgovern.capabilities.transactions.sdk.step import Step
-    from ssgovern.capabilities.transactions.sdk.values import Refused, TransactionOutcome
     from ssgovern.errors import (
         BreakerOpenError,
         CallLimitedError,
@@ -115,6 +112,9 @@ if TYPE_CHECKING:
     )
     from ssgovern.sdk.hooks.declared.operation import InBody, InHeader, InQuery
     from ssgovern.sdk.hooks.messages import message_context, message_headers
+    from ssgovern.sdk.transactions.resources import Resource
+    from ssgovern.sdk.transactions.step import Step
+    from ssgovern.sdk.transactions.values import Refused, TransactionOutcome
 
 __all__ = [
     "Api",
@@ -251,11 +251,11 @@ _HOMES = {
     "OverloadedError": "ssgovern.errors",
     "PermissionDeniedError": "ssgovern.errors",
     "PrefixSubscription": "ssgovern.sdk.client.following.subscription",
-    "Refused": "ssgovern.capabilities.transactions.sdk.values",
+    "Refused": "ssgovern.sdk.transactions.values",
     "Registration": "ssgovern.sdk.client.registering.registration",
     "Registry": "ssgovern.sdk.client.registry",
     "Release": "ssgovern.sdk.client.operating.subscribers",
-    "Resource": "ssgovern.capabilities.transactions.sdk.resources",
+    "Resource": "ssgovern.sdk.transactions.resources",
     "Retry": "ssgovern.errors",
     "RevisionConflictError": "ssgovern.errors",
     "ServiceKey": "ssgovern.model",
@@ -266,14 +266,14 @@ _HOMES = {
     "ShardRow": "ssgovern.sdk.client.values",
     "SsGovernError": "ssgovern.errors",
     "Status": "ssgovern.model",
-    "Step": "ssgovern.capabilities.transactions.sdk.step",
+    "Step": "ssgovern.sdk.transactions.step",
     "Strategy": "ssgovern.sdk.client.following.balancer",
     "Subscriber": "ssgovern.sdk.client.operating.subscribers",
     "Subscription": "ssgovern.sdk.client.following.subscription",
     "SwitchedOffError": "ssgovern.errors",
     "Tagged": "ssgovern.sdk.configuration.tree",
     "Tls": "ssgovern.sdk.client.connecting.tls",
-    "TransactionOutcome": "ssgovern.capabilities.transactions.sdk.values",
+    "TransactionOutcome": "ssgovern.sdk.transactions.values",
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
     "carry": "ssgovern.sdk.calls.context",

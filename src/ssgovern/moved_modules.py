@@ -38,6 +38,12 @@ MOVED = {
     "capabilities.rules.quota.share_bucket": "sdk.rules.quota.share_bucket",
     "capabilities.configuration.sdk": "sdk.configuration",
     "capabilities.configuration.limits": "sdk.configuration.limits",
+    "capabilities.transactions.sdk": "sdk.transactions",
+    "capabilities.transactions.client": "sdk.transactions.client",
+    "capabilities.transactions.ids": "sdk.transactions.ids",
+    "capabilities.transactions.limits": "sdk.transactions.limits",
+    "capabilities.transactions.validation": "sdk.transactions.validation",
+    "capabilities.transactions.worker": "sdk.transactions.worker",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -21,9 +21,9 @@ from support.databases import Database, mariadb, postgresql
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import shard_of_domain
 from ssgovern.sdk.client.values import ClusterStatus
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.ids import shard_of_domain
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 pytestmark = pytest.mark.skipif(

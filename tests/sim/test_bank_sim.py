@@ -23,10 +23,10 @@ from support.simulated_nodes import ADDRESSES, run_node
 import ssgovern
 from ssgovern import Refused, Step
 from ssgovern.capabilities.transactions import progress
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.sdk import barrier
-from ssgovern.capabilities.transactions.sdk.barrier_table import ending
-from ssgovern.capabilities.transactions.sdk.initiating import Initiator
+from ssgovern.sdk.transactions import barrier
+from ssgovern.sdk.transactions.barrier_table import ending
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.initiating import Initiator
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import ssgovern
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.worker import Worker
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 DATABASE = "jdbc:postgresql://db/bank"

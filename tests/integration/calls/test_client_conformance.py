@@ -24,11 +24,11 @@ from support.transacting import XID
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.capabilities.transactions.sdk.context import inside
 from ssgovern.sdk.calls.call import FAIR_ATTEMPT_S
 from ssgovern.sdk.calls.context import CURRENT, CallContext, monotonic_s
 from ssgovern.sdk.calls.governor import governor_of
 from ssgovern.sdk.hooks.rpc import blocking_channel
+from ssgovern.sdk.transactions.context import inside
 
 HTTP = [name for name in FACES if "grpc" not in name]
 ASYNCHRONOUS = ["httpx", "httpx2", "aiohttp", "grpc"]

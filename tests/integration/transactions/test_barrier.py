@@ -31,8 +31,8 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
-from ssgovern.capabilities.transactions.sdk.barrier_table import CREATE, BarrierTables
-from ssgovern.capabilities.transactions.sdk.either import resolved
+from ssgovern.sdk.transactions.barrier_table import CREATE, BarrierTables
+from ssgovern.sdk.transactions.either import resolved
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _CLIENT = ssgovern.connect().capability("transactions")

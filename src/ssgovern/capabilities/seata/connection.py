@@ -16,12 +16,12 @@ from ssgovern.capabilities.seata.participants import Participants
 from ssgovern.capabilities.seata.requests import ClientRequests, SeataClient, fitted, refusal
 from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.capabilities.seata.wire import FrameKind, Type
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import BEGIN, NO_ADDRESS, SERVE
-from ssgovern.capabilities.transactions.validation import check_resource
 from ssgovern.errors import RemoteProtocolError, Retry, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, instance_id
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.ids import BEGIN, NO_ADDRESS, SERVE
+from ssgovern.sdk.transactions.validation import check_resource
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 

@@ -15,11 +15,11 @@ from ssgovern.capabilities.seata import limits, wire
 from ssgovern.capabilities.seata.requests import MODES, SeataClient
 from ssgovern.capabilities.seata.spellings import check_spellings
 from ssgovern.capabilities.seata.wire import BranchStatus, FrameKind, Type
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.limits import REQUEST_BYTES_MAX
-from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.limits import REQUEST_BYTES_MAX
+from ssgovern.sdk.transactions.worker import Worker
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.node")

@@ -9,8 +9,8 @@ from functools import partial
 from ssgovern.capabilities.seata import discovery, limits
 from ssgovern.capabilities.seata.connection import SeataConnection, SeataServer
 from ssgovern.capabilities.seata.settings import SeataSettings
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import TRANSACTIONS
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.ids import TRANSACTIONS
 from ssgovern.server.node.lifecycle import RunContext
 
 

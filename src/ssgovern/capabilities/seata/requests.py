@@ -14,15 +14,15 @@ from dataclasses import dataclass, field
 
 from ssgovern.capabilities.seata import limits, wire
 from ssgovern.capabilities.seata.wire import BranchStatus, Code, Status, Type
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import is_xid, shard_of_domain, shard_of_id
-from ssgovern.capabilities.transactions.limits import LOCK_WAIT_MS, TEXT_BYTES_MAX, TIMEOUT_MS_MAX
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
 )
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.ids import is_xid, shard_of_domain, shard_of_id
+from ssgovern.sdk.transactions.limits import LOCK_WAIT_MS, TEXT_BYTES_MAX, TIMEOUT_MS_MAX
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.node")

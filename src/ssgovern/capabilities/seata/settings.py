@@ -8,10 +8,10 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from ssgovern.capabilities.transactions.ids import DEFAULT_DOMAIN
 from ssgovern.errors import SsGovernError
 from ssgovern.model import check_name
 from ssgovern.model.hosts import address_in, is_any, parse_address, port_in
+from ssgovern.sdk.transactions.ids import DEFAULT_DOMAIN
 from ssgovern.server.node.config import values
 from ssgovern.server.node.config.keys import Allowed, ProtocolSection
 

@@ -13,8 +13,8 @@ from struct import Struct
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.seata import limits
-from ssgovern.capabilities.transactions.validation import check_size
 from ssgovern.errors import RemoteProtocolError
+from ssgovern.sdk.transactions.validation import check_size
 
 _HEAD = Struct(">2sBiHBBBi")
 _MAGIC = b"\xda\xda"

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ssgovern.capabilities.transactions.limits import LISTED_MAX
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, print_table, visible
 from ssgovern.errors import NotFoundError, PermissionDeniedError, RevisionConflictError
+from ssgovern.sdk.transactions.limits import LISTED_MAX
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.transactions.bodies import TransactionStatus

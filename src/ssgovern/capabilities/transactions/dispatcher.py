@@ -16,9 +16,10 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
-from ssgovern.capabilities.transactions import limits, progress
-from ssgovern.capabilities.transactions.ids import lane_of
+from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.timers import Timers
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.ids import lane_of
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 WorkerId = tuple[bytes, int]

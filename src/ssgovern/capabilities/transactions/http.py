@@ -6,11 +6,12 @@ from functools import partial
 
 from pydantic import Field
 
-from ssgovern.capabilities.transactions import bodies, limits
-from ssgovern.capabilities.transactions.ids import READ, SETTLE
+from ssgovern.capabilities.transactions import bodies
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.errors import ErrorCode
 from ssgovern.limits import HTTP_FORWARD_MS
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.ids import READ, SETTLE
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation

@@ -8,14 +8,15 @@ from functools import partial
 from heapq import merge
 from itertools import islice
 
-from ssgovern.capabilities.transactions import limits, progress, validation
-from ssgovern.capabilities.transactions.ids import key_of, shard_of_id
+from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.log import Transactions, unknown
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.core.registry.sessions import shards_of
 from ssgovern.core.replication.primary import Proposal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Outcome, check_name
+from ssgovern.sdk.transactions import limits, validation
+from ssgovern.sdk.transactions.ids import key_of, shard_of_id
 from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.server.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.pb import transactions_pb2 as pb

@@ -11,8 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
-from ssgovern.capabilities.transactions import limits, progress
-from ssgovern.capabilities.transactions.ids import NUMBER_STEP, checksum_of, is_xid, key_of
+from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.outcomes import KeptOutcome, KeptResults, Outcomes
 from ssgovern.core.registry.parts import Described, Part
 from ssgovern.errors import (
@@ -24,6 +23,8 @@ from ssgovern.errors import (
 )
 from ssgovern.limits import SNAPSHOT_CHUNK_BYTES
 from ssgovern.model import DEFAULT_GROUP, DONE, LogPosition, Outcome, ServiceKey
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.ids import NUMBER_STEP, checksum_of, is_xid, key_of
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import transactions_pb2 as pb
 

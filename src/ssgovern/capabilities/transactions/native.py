@@ -10,8 +10,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ssgovern.capabilities.transactions import inspecting, limits, progress, validation
-from ssgovern.capabilities.transactions.ids import (
+from ssgovern.capabilities.transactions import inspecting, progress
+from ssgovern.capabilities.transactions.rights import InitiatorRights
+from ssgovern.capabilities.transactions.service import TransactionService
+from ssgovern.core.replication.primary import Proposal
+from ssgovern.errors import LimitExceededError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
+from ssgovern.sdk.transactions import limits, validation
+from ssgovern.sdk.transactions.ids import (
     BEGIN,
     READ,
     SERVE,
@@ -20,11 +26,6 @@ from ssgovern.capabilities.transactions.ids import (
     shard_of_domain,
     shard_of_id,
 )
-from ssgovern.capabilities.transactions.rights import InitiatorRights
-from ssgovern.capabilities.transactions.service import TransactionService
-from ssgovern.core.replication.primary import Proposal
-from ssgovern.errors import LimitExceededError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import model_pb2

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ssgovern.capabilities.transactions import bodies, progress
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import TRANSACTIONS
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, check_name
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.ids import TRANSACTIONS
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from hashlib import blake2b
 from struct import Struct
 from typing import NamedTuple, cast
 
-from ssgovern.capabilities.transactions import limits
+from ssgovern.sdk.transactions import limits
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _BUCKETS = 64

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import takewhile
 
-from ssgovern.capabilities.transactions.sdk.values import ENDED as ENDED
+from ssgovern.sdk.transactions.values import ENDED as ENDED
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _TO_UNDO = (pb.BRANCH_PENDING, pb.BRANCH_DONE)

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from ssgovern.capabilities.transactions.ids import BEGIN
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.transactions.ids import BEGIN
 from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -15,17 +15,18 @@ from contextlib import asynccontextmanager
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.transactions import limits, progress
+from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
-from ssgovern.capabilities.transactions.ids import TRANSACTIONS, number_min, shard_of_id
 from ssgovern.capabilities.transactions.log import Transactions
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
-from ssgovern.capabilities.transactions.validation import check_size, short_reason
 from ssgovern.core.replication.primary import NO_WAITER, Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.ids import TRANSACTIONS, number_min, shard_of_id
+from ssgovern.sdk.transactions.validation import check_size, short_reason
 from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.registry import RegistryService

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
 from typing import Self
 
-from ssgovern.capabilities.transactions.sdk.blocking import BlockingTransactionCalls
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
@@ -25,6 +24,7 @@ from ssgovern.sdk.client import registry as client
 from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.blocking import BlockingConfigCalls
+from ssgovern.sdk.transactions.blocking import BlockingTransactionCalls
 
 
 class Registry(BlockingConfigCalls, BlockingTransactionCalls):

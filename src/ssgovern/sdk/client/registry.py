@@ -20,7 +20,6 @@ from typing import Self
 from weakref import WeakSet, WeakValueDictionary
 
 from ssgovern import limits
-from ssgovern.capabilities.transactions.sdk.calls import TransactionCalls
 from ssgovern.errors import ClosedError, NotFoundError, SsGovernError
 from ssgovern.model import (
     DEFAULT_GROUP,
@@ -69,6 +68,7 @@ from ssgovern.sdk.client.registering.registration import (
 )
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.configuration import ConfigCalls
+from ssgovern.sdk.transactions.calls import TransactionCalls
 from ssgovern.wire.capability import report_request
 from ssgovern.wire.codec import (
     instance_from_wire,

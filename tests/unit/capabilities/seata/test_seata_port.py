@@ -22,9 +22,9 @@ from ssgovern.capabilities.seata.discovery import advertised
 from ssgovern.capabilities.seata.participants import result_of
 from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.capabilities.seata.wire import BranchStatus, Code, FrameKind, Status, Type
-from ssgovern.capabilities.transactions.client import Coordinator
 from ssgovern.errors import ConfigError, UnavailableError
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -11,9 +11,6 @@ from support.nodes import Stage, config_of, run_world, serving
 from support.transacting import DATABASE, WEEK_S, coordinator_of, stuck_transfer, working
 
 import ssgovern
-from ssgovern.capabilities.transactions import limits
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -23,6 +20,9 @@ from ssgovern.errors import (
 )
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.worker import Worker
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import transactions_pb2 as pb
 

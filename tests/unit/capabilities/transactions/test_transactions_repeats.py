@@ -10,10 +10,10 @@ from support.shops import Shop, in_a_shop
 from support.transacting import coordinator_of, working
 
 from ssgovern import Refused, RevisionConflictError, Step
-from ssgovern.capabilities.transactions import limits
-from ssgovern.capabilities.transactions.ids import shard_of_id
 from ssgovern.capabilities.transactions.metrics import families
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.ids import shard_of_id
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 ORDER = [("stock", 1), ("far", 2)]

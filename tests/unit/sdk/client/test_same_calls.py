@@ -9,7 +9,6 @@ import pytest
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
 from ssgovern.sdk.blocking.subscription import EventFeed
 from ssgovern.sdk.configuration.blocking import (
     Config,
@@ -17,6 +16,7 @@ from ssgovern.sdk.configuration.blocking import (
     ConfigPrefix,
     Configuration,
 )
+from ssgovern.sdk.transactions.blocking_resource import BlockingResource
 
 PAIRS: list[tuple[Any, Any, set[str]]] = [
     # The last element lists async members that the blocking class does not need.

@@ -9,10 +9,10 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.transactions.console.texts import problem_text
-from ssgovern.capabilities.transactions.ids import READ, SETTLE
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.transactions.ids import READ, SETTLE
 from ssgovern.server.api.http.console.calls import ConsoleCall, table_query_of
 from ssgovern.server.api.http.console.rendering import Renderer, View, part
 from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, action_response, reasons

@@ -13,14 +13,14 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import TRANSACTIONS, shard_of_id
 from ssgovern.capabilities.transactions.simulated.ledger import Expected, TransactionsLedger
-from ssgovern.capabilities.transactions.worker import Worker
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import connect
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.ids import TRANSACTIONS, shard_of_id
+from ssgovern.sdk.transactions.worker import Worker
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import EXCUSES, Stage
 from ssgovern.sim.plans import ClientPlan

@@ -16,25 +16,24 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from ssgovern.capabilities.transactions import limits
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.sdk import context
-from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
-from ssgovern.capabilities.transactions.sdk.databases import like_a_request
-from ssgovern.capabilities.transactions.sdk.either import EitherWith, OnLoop, resolved
-from ssgovern.capabilities.transactions.sdk.handlers import StepHandler
-from ssgovern.capabilities.transactions.sdk.initiating import Initiator, reason_of
-from ssgovern.capabilities.transactions.sdk.slots import Slots
-from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
-from ssgovern.capabilities.transactions.sdk.values import (
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.transactions import context, limits
+from ssgovern.sdk.transactions.barrier_table import BarrierTables
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.databases import like_a_request
+from ssgovern.sdk.transactions.either import EitherWith, OnLoop, resolved
+from ssgovern.sdk.transactions.handlers import StepHandler
+from ssgovern.sdk.transactions.initiating import Initiator, reason_of
+from ssgovern.sdk.transactions.slots import Slots
+from ssgovern.sdk.transactions.step import OrderName, Step
+from ssgovern.sdk.transactions.values import (
     Refused,
     Steps,
     encode_payload,
     encode_result,
 )
-from ssgovern.capabilities.transactions.worker import Worker
-from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.transactions.worker import Worker
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.transactions")

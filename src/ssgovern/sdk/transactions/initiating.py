@@ -11,26 +11,6 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.transactions import validation
-from ssgovern.capabilities.transactions.client import Coordinator
-from ssgovern.capabilities.transactions.ids import checksum_of
-from ssgovern.capabilities.transactions.sdk import barrier, context
-from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
-from ssgovern.capabilities.transactions.sdk.databases import database_of
-from ssgovern.capabilities.transactions.sdk.discarding import discarded
-from ssgovern.capabilities.transactions.sdk.either import EitherWith, OnLoop
-from ssgovern.capabilities.transactions.sdk.failed_calls import FailedCalls
-from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
-from ssgovern.capabilities.transactions.sdk.values import (
-    ENDED,
-    OnFailedCall,
-    Refused,
-    Steps,
-    TransactionOutcome,
-    TransactionState,
-    encode_steps,
-    results_from,
-)
 from ssgovern.errors import (
     ClosedError,
     InvalidArgumentError,
@@ -42,6 +22,25 @@ from ssgovern.errors import (
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.transactions import barrier, context, validation
+from ssgovern.sdk.transactions.barrier_table import BarrierTables
+from ssgovern.sdk.transactions.client import Coordinator
+from ssgovern.sdk.transactions.databases import database_of
+from ssgovern.sdk.transactions.discarding import discarded
+from ssgovern.sdk.transactions.either import EitherWith, OnLoop
+from ssgovern.sdk.transactions.failed_calls import FailedCalls
+from ssgovern.sdk.transactions.ids import checksum_of
+from ssgovern.sdk.transactions.step import OrderName, Step
+from ssgovern.sdk.transactions.values import (
+    ENDED,
+    OnFailedCall,
+    Refused,
+    Steps,
+    TransactionOutcome,
+    TransactionState,
+    encode_steps,
+    results_from,
+)
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.transactions")

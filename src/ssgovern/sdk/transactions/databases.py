@@ -19,9 +19,9 @@ from functools import lru_cache
 from itertools import count
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.transactions.sdk.django_aliases import other_aliases_watched
-from ssgovern.capabilities.transactions.sdk.either import resolved
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.transactions.django_aliases import other_aliases_watched
+from ssgovern.sdk.transactions.either import resolved
 
 SQLITE, POSTGRESQL, MYSQL = "sqlite", "postgresql", "mysql"
 _DIALECTS = {

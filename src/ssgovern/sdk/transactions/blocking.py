@@ -7,14 +7,14 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
-from ssgovern.capabilities.transactions.sdk.calls import TransactionCalls, participant_of
 from ssgovern.sdk.blocking.thread import LoopThread
 from ssgovern.sdk.blocking.wrappers import waits
 from ssgovern.sdk.client import registry as client
+from ssgovern.sdk.transactions.calls import TransactionCalls, participant_of
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
-    from ssgovern.capabilities.transactions.sdk.values import OnFailedCall
+    from ssgovern.sdk.transactions.blocking_resource import BlockingResource
+    from ssgovern.sdk.transactions.values import OnFailedCall
 
 
 class BlockingTransactionCalls(ABC):
@@ -36,7 +36,7 @@ class BlockingTransactionCalls(ABC):
         timeout: float | None = None,
     ) -> BlockingResource:
         """Return a resource, whose decorators `do`, `undo` and `confirm` declare its handlers."""
-        from ssgovern.capabilities.transactions.sdk.blocking_resource import BlockingResource
+        from ssgovern.sdk.transactions.blocking_resource import BlockingResource
 
         thread, inner = self._opened()
         return BlockingResource(thread, participant_of(inner), name, database, concurrency, timeout)
@@ -45,7 +45,7 @@ class BlockingTransactionCalls(ABC):
         self, name: str = "", *, timeout: float = 60.0, on_failed_call: OnFailedCall | None = None
     ) -> AbstractContextManager[str]:
         """Run a `with` block in a transaction that branches join, and yield its xid."""
-        from ssgovern.capabilities.transactions.sdk.blocking_resource import through
+        from ssgovern.sdk.transactions.blocking_resource import through
 
         thread, inner = self._opened()
         return participant_of(inner).initiator.transaction(
@@ -54,8 +54,8 @@ class BlockingTransactionCalls(ABC):
 
     def clean_barrier(self, db: object, *, days: float = 7.0) -> int:
         """Delete old barrier rows of ended transactions; return their number."""
-        from ssgovern.capabilities.transactions.sdk.blocking_resource import through
-        from ssgovern.capabilities.transactions.sdk.either import run_now
+        from ssgovern.sdk.transactions.blocking_resource import through
+        from ssgovern.sdk.transactions.either import run_now
 
         thread, inner = self._opened()
         participant = participant_of(inner)

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from typing import Any
 
-from ssgovern.capabilities.transactions.sdk.either import resolved
-from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.transactions.either import resolved
+from ssgovern.sdk.transactions.step import OrderName, Step
 
 StepHandler = Callable[[Step], Any]
 Connect = Callable[[], Any]

@@ -10,9 +10,9 @@ from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient, kept_with
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.transactions.sdk.participant import Participant
-    from ssgovern.capabilities.transactions.sdk.resources import Resource
-    from ssgovern.capabilities.transactions.sdk.values import (
+    from ssgovern.sdk.transactions.participant import Participant
+    from ssgovern.sdk.transactions.resources import Resource
+    from ssgovern.sdk.transactions.values import (
         OnFailedCall,
         Steps,
         TransactionOutcome,
@@ -23,7 +23,7 @@ def participant_of(registry: RegistryBase) -> Participant:
     """Return the resources and transactions of a client."""
 
     def make() -> Participant:
-        from ssgovern.capabilities.transactions.sdk.participant import Participant
+        from ssgovern.sdk.transactions.participant import Participant
 
         client = CapabilityClient("transactions", registry)
         participant = Participant(client)
@@ -57,7 +57,7 @@ class TransactionCalls(RegistryBase):
         handler is cancelled, or left to its thread, and its instruction is repeated. Without a
         timeout, the handler goes on, and another process may get the instruction after 15 s.
         """
-        from ssgovern.capabilities.transactions.sdk.resources import Resource
+        from ssgovern.sdk.transactions.resources import Resource
 
         return Resource(participant_of(self), name, database, concurrency, timeout)
 
@@ -93,7 +93,7 @@ class TransactionCalls(RegistryBase):
         block went on. Without it, the block commits with a warning, unless it has repeated a write
         that may have joined.
         """
-        from ssgovern.capabilities.transactions.sdk.either import directly
+        from ssgovern.sdk.transactions.either import directly
 
         return participant_of(self).initiator.transaction(name, timeout, on_failed_call, directly)
 
@@ -111,7 +111,7 @@ class TransactionCalls(RegistryBase):
 
         Rows of unfinished transactions stay. `db` is as in `Step.barrier`.
         """
-        from ssgovern.capabilities.transactions.sdk.either import directly
+        from ssgovern.sdk.transactions.either import directly
 
         participant = participant_of(self)
         return await participant.initiator.clean_barrier(

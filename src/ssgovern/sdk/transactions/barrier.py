@@ -20,10 +20,10 @@ from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables, begin_with, ending
-from ssgovern.capabilities.transactions.sdk.databases import SQLITE, LocalDatabase, columns_of
-from ssgovern.capabilities.transactions.sdk.discarding import discarded, ways_to_end
-from ssgovern.capabilities.transactions.sdk.values import Refused
+from ssgovern.sdk.transactions.barrier_table import BarrierTables, begin_with, ending
+from ssgovern.sdk.transactions.databases import SQLITE, LocalDatabase, columns_of
+from ssgovern.sdk.transactions.discarding import discarded, ways_to_end
+from ssgovern.sdk.transactions.values import Refused
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.transactions")

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Literal, NoReturn, TypeAlias
 
-from ssgovern.capabilities.transactions import validation
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.transactions import validation
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 Steps: TypeAlias = Iterable[tuple[str, object]]

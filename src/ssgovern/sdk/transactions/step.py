@@ -7,15 +7,15 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any, Literal, TypeAlias
 
-from ssgovern.capabilities.transactions.ids import key_of
-from ssgovern.capabilities.transactions.sdk.barrier import Passage, guarded
-from ssgovern.capabilities.transactions.sdk.barrier_table import BarrierTables
-from ssgovern.capabilities.transactions.sdk.databases import database_of, is_passing
-from ssgovern.capabilities.transactions.sdk.either import EitherWith
-from ssgovern.capabilities.transactions.sdk.values import encode_result, results_from
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.transactions.barrier import Passage, guarded
+from ssgovern.sdk.transactions.barrier_table import BarrierTables
+from ssgovern.sdk.transactions.databases import database_of, is_passing
+from ssgovern.sdk.transactions.either import EitherWith
+from ssgovern.sdk.transactions.ids import key_of
+from ssgovern.sdk.transactions.values import encode_result, results_from
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 OrderName: TypeAlias = Literal["do", "confirm", "undo", "check"]

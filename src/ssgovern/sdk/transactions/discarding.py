@@ -13,8 +13,8 @@ import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.transactions.sdk.barrier_table import ending
-from ssgovern.capabilities.transactions.sdk.databases import (
+from ssgovern.sdk.transactions.barrier_table import ending
+from ssgovern.sdk.transactions.databases import (
     MYSQL,
     POSTGRESQL,
     SQLITE,

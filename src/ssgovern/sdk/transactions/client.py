@@ -13,17 +13,17 @@ from typing import Literal, TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.capabilities.transactions import limits, validation
-from ssgovern.capabilities.transactions.ids import (
+from ssgovern.errors import Retry, SsGovernError, in_doubt
+from ssgovern.model import ShardId
+from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.transactions import limits, validation
+from ssgovern.sdk.transactions.ids import (
     NO_ADDRESS,
     lane_tag,
     route_to,
     shard_of_domain,
     shard_of_id,
 )
-from ssgovern.errors import Retry, SsGovernError, in_doubt
-from ssgovern.model import ShardId
-from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 M = TypeVar("M", bound=Message)

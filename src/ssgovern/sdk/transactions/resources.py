@@ -6,14 +6,13 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, TypeVar
 
-from ssgovern.capabilities.transactions import limits, validation
-from ssgovern.capabilities.transactions.sdk import handlers
-from ssgovern.capabilities.transactions.sdk.either import directly
-from ssgovern.capabilities.transactions.sdk.participant import Participant
-from ssgovern.capabilities.transactions.sdk.step import OrderName, Step
-from ssgovern.capabilities.transactions.sdk.values import Steps
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
+from ssgovern.sdk.transactions import handlers, limits, validation
+from ssgovern.sdk.transactions.either import directly
+from ssgovern.sdk.transactions.participant import Participant
+from ssgovern.sdk.transactions.step import OrderName, Step
+from ssgovern.sdk.transactions.values import Steps
 
 H = TypeVar("H", bound=Callable[[Step], Any] | Callable[[Step, Any], Any])
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from ssgovern.capabilities.transactions.sdk.values import OnFailedCall, Refused
+from ssgovern.sdk.transactions.values import OnFailedCall, Refused
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.transactions.sdk.context import CallOutcome
+    from ssgovern.sdk.transactions.context import CallOutcome
 
 _logger = logging.getLogger("ssgovern.transactions")
 _READS = ("GET", "HEAD", "OPTIONS")

@@ -7,13 +7,13 @@ from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager
 from typing import Any
 
-from ssgovern.capabilities.transactions.sdk.either import OnLoop, resolved, run_now
-from ssgovern.capabilities.transactions.sdk.handlers import Connect
-from ssgovern.capabilities.transactions.sdk.participant import Participant
-from ssgovern.capabilities.transactions.sdk.resources import ResourceHandlers
-from ssgovern.capabilities.transactions.sdk.step import Step
-from ssgovern.capabilities.transactions.sdk.values import Steps
 from ssgovern.sdk.blocking.thread import LoopThread
+from ssgovern.sdk.transactions.either import OnLoop, resolved, run_now
+from ssgovern.sdk.transactions.handlers import Connect
+from ssgovern.sdk.transactions.participant import Participant
+from ssgovern.sdk.transactions.resources import ResourceHandlers
+from ssgovern.sdk.transactions.step import Step
+from ssgovern.sdk.transactions.values import Steps
 
 
 def through(thread: LoopThread) -> OnLoop:

@@ -11,7 +11,7 @@ import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.transactions.sdk.databases import (
+from ssgovern.sdk.transactions.databases import (
     MYSQL,
     POSTGRESQL,
     SQLITE,

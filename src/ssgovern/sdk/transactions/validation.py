@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from ssgovern.capabilities.transactions import limits
-from ssgovern.capabilities.transactions.ids import is_xid
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import check_name, check_text
+from ssgovern.sdk.transactions import limits
+from ssgovern.sdk.transactions.ids import is_xid
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _ADDRESS = re.compile(r"[!-~]{1,100}:[0-9]{1,5}")
