@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from ssgovern import httpx as httpx
     from ssgovern import httpx2 as httpx2
     from ssgovern import requests as requests
-    from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, flush_reports
     from ssgovern.errors import (
         BreakerOpenError,
         CallLimitedError,
@@ -112,6 +111,7 @@ if TYPE_CHECKING:
     )
     from ssgovern.sdk.hooks.declared.operation import InBody, InHeader, InQuery
     from ssgovern.sdk.hooks.messages import message_context, message_headers
+    from ssgovern.sdk.telemetry.reporter import configure_reporting, flush_reports
     from ssgovern.sdk.transactions.resources import Resource
     from ssgovern.sdk.transactions.step import Step
     from ssgovern.sdk.transactions.values import Refused, TransactionOutcome
@@ -277,7 +277,7 @@ _HOMES = {
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
     "carry": "ssgovern.sdk.calls.context",
-    "configure_reporting": "ssgovern.capabilities.telemetry.sdk.reporter",
+    "configure_reporting": "ssgovern.sdk.telemetry.reporter",
     "connect": "ssgovern.sdk.client.registry",
     "current_caller": "ssgovern.sdk.calls.context",
     "current_lane": "ssgovern.sdk.calls.context",
@@ -285,7 +285,7 @@ _HOMES = {
     "current_xid": "ssgovern.sdk.calls.context",
     "delete": "ssgovern.sdk.hooks.declared.api",
     "fallback": "ssgovern.sdk.calls.fallbacks",
-    "flush_reports": "ssgovern.capabilities.telemetry.sdk.reporter",
+    "flush_reports": "ssgovern.sdk.telemetry.reporter",
     "get": "ssgovern.sdk.hooks.declared.api",
     "guard": "ssgovern.sdk.hooks.blocks",
     "head": "ssgovern.sdk.hooks.declared.api",

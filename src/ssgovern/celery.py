@@ -11,7 +11,6 @@ from importlib import import_module
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
-from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.context import CURRENT, opentelemetry_parent
 from ssgovern.sdk.calls.counts import TASK_METHOD
@@ -24,6 +23,7 @@ from ssgovern.sdk.hooks.messages import (
     message_headers,
 )
 from ssgovern.sdk.rules.language.request import PlainRequest
+from ssgovern.sdk.telemetry.reporter import flush_reports
 
 __all__ = ["govern"]
 

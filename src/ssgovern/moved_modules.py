@@ -44,6 +44,11 @@ MOVED = {
     "capabilities.transactions.limits": "sdk.transactions.limits",
     "capabilities.transactions.validation": "sdk.transactions.validation",
     "capabilities.transactions.worker": "sdk.transactions.worker",
+    "capabilities.telemetry.sdk": "sdk.telemetry",
+    "capabilities.telemetry.log_text": "sdk.telemetry.log_text",
+    "capabilities.telemetry.programs": "sdk.telemetry.programs",
+    "capabilities.telemetry.quantities": "sdk.telemetry.quantities",
+    "capabilities.telemetry.trace_ids": "sdk.telemetry.trace_ids",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

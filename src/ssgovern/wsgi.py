@@ -12,7 +12,6 @@ from typing import Any, TypeVar, Unpack, cast
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern import blocking
-from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports
 from ssgovern.sdk.client.connecting.introduction import service_of_run
 from ssgovern.sdk.client.registering.listening import place_of
 from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S
@@ -22,6 +21,7 @@ from ssgovern.sdk.hooks.server_process import ServerProcess
 from ssgovern.sdk.hooks.serving import Options, ServedService
 from ssgovern.sdk.hooks.wsgi_middleware import serve
 from ssgovern.sdk.hooks.wsgi_presence import WsgiPresence
+from ssgovern.sdk.telemetry.reporter import flush_reports
 
 __all__ = ["GovernedWsgi", "govern"]
 

@@ -30,12 +30,12 @@ from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, re
 from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery, Question, TelemetryQuery
-from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.store.counts import CountStore
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
 from ssgovern.errors import SsGovernError
+from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.wire.pb import telemetry_pb2 as pb
 from support.processes import EXIT_S_MAX, NodeProcess, free_port
 from support.waiting import wait_until

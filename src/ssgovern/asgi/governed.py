@@ -19,7 +19,6 @@ from typing import TypeVar, Unpack, cast
 
 from ssgovern.asgi.server_loop import LoopSearch
 from ssgovern.asgi.stopping import Stopping
-from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled
@@ -42,6 +41,7 @@ from ssgovern.sdk.hooks.asgi_middleware import (
 )
 from ssgovern.sdk.hooks.server_process import ServerProcess
 from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
+from ssgovern.sdk.telemetry.reporter import flush_reports_soon
 
 A = TypeVar("A", bound=Callable[..., Awaitable[None]])
 

@@ -51,8 +51,8 @@ from support.telemetry import (
 from support.waiting import wait_until
 
 import ssgovern
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
 
 pytestmark = pytest.mark.slow
 

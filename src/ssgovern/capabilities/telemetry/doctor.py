@@ -11,7 +11,6 @@ from ssgovern.capabilities.rules.doctor import documents
 from ssgovern.capabilities.telemetry.alarms.bodies import AlarmOverview
 from ssgovern.capabilities.telemetry.answers import CollectorList, CollectorState
 from ssgovern.capabilities.telemetry.history import short_history
-from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.cli.doctor.reaching import why_closed
 from ssgovern.cli.doctor.visit import DoctorVisit
@@ -20,6 +19,7 @@ from ssgovern.model.hosts import is_loopback
 from ssgovern.sdk.client.connecting.addresses import parse_addresses
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry.collectors import find_collectors
 from ssgovern.server.health.findings import Finding, Level, by_node, found, named
 from ssgovern.server.health.nodes import Facts
 from ssgovern.wire.pb import telemetry_pb2 as pb

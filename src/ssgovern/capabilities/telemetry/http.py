@@ -16,8 +16,8 @@ from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.changes import serving as changes
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.streaming import Document, check_streamable, search_pages
-from ssgovern.capabilities.telemetry.trace_ids import ID_FORMS, PRINTED_ID
 from ssgovern.errors import ErrorCode, InvalidArgumentError, ShuttingDownError
+from ssgovern.sdk.telemetry.trace_ids import ID_FORMS, PRINTED_ID
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.context import ApiContext

@@ -9,10 +9,10 @@ from pydantic import ValidationError
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.alarms import native as alarms
 from ssgovern.capabilities.telemetry.changes import serving as changes
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService, as_final
 from ssgovern.capabilities.telemetry.subscribed import clients_here
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
+from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2

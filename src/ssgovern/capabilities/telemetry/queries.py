@@ -11,9 +11,9 @@ from ssgovern.capabilities.telemetry.metric_answers import AppMetricList
 from ssgovern.capabilities.telemetry.rule_counts import RuleCountsList
 from ssgovern.capabilities.telemetry.search import SYNTAX, step_ms_for
 from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS, TIME_MS_MAX, range_ms
-from ssgovern.capabilities.telemetry.trace_ids import ID_FORMS, PRINTED_ID, searched_id
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE, check_name
+from ssgovern.sdk.telemetry.trace_ids import ID_FORMS, PRINTED_ID, searched_id
 from ssgovern.server.api.http.parameters import Name, Query
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)

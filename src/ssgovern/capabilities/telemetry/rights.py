@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, SWITCH_MARK
-from ssgovern.capabilities.telemetry.sdk import settings
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.telemetry import settings
 
 
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:

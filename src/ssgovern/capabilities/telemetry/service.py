@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, AnswerBytes, post
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.errors import (
     OverloadedError,
     Retry,
@@ -27,6 +26,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.registry import RegistryService

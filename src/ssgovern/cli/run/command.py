@@ -12,7 +12,6 @@ import click
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, config_files
 from ssgovern.capabilities.proxy.commands.beside import ProgramProxy, ProxyChoice
 from ssgovern.capabilities.proxy.commands.options import proxy_options
-from ssgovern.capabilities.telemetry.programs.reporter import LogSources, ProgramReporter
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
@@ -24,6 +23,7 @@ from ssgovern.cli.services.instances import instance_options
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client.connecting.credentials import token_of
 from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
+from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter
 
 _EXIT_NOT_EXECUTABLE = 126
 _EXIT_NOT_FOUND = 127

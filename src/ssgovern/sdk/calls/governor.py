@@ -18,7 +18,6 @@ from random import Random
 from types import MappingProxyType
 from typing import Any
 
-from ssgovern.capabilities.telemetry.sdk.reporter import report_for
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
 from ssgovern.runtime.threads import result_of
@@ -47,6 +46,7 @@ from ssgovern.sdk.client.registry import Registry, name_process
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.model import LaneRule
+from ssgovern.sdk.telemetry.reporter import report_for
 
 _logger = logging.getLogger("ssgovern.calls")
 

@@ -11,9 +11,9 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 
 from ssgovern.capabilities.telemetry import exchange, limits
-from ssgovern.capabilities.telemetry.sdk import posting
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.errors import LimitExceededError, OverloadedError, UnavailableError
+from ssgovern.sdk.telemetry import posting
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 OK = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok"

@@ -14,10 +14,10 @@ from support.call_cores import Ruled
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
-from ssgovern.capabilities.telemetry.sdk.abandoned import AbandonedCalls
-from ssgovern.capabilities.telemetry.sdk.messages import CallKind, standing_of
 from ssgovern.sdk.calls.counts import ABANDONED
 from ssgovern.sdk.calls.state import state_of
+from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
+from ssgovern.sdk.telemetry.messages import CallKind, standing_of
 
 AT_MS = NOW_MS - 20_000
 _FAILED = {"code": 2}

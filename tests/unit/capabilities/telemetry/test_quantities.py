@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.capabilities.telemetry.quantities import QUANTITIES, readings_of
+from ssgovern.sdk.telemetry.quantities import QUANTITIES, readings_of
 
 DISK = "device=/dev/sda1,mode=rw,mountpoint=/,type=ext4,state="
 SNAP = "device=/dev/loop0,mode=ro,mountpoint=/snap/core,type=squashfs,state="

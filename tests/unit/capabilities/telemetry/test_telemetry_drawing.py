@@ -17,8 +17,8 @@ from ssgovern.capabilities.telemetry.console.layout import Pair
 from ssgovern.capabilities.telemetry.console.picture import layout_of, picture_of
 from ssgovern.capabilities.telemetry.console.records import trace_id_in
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
-from ssgovern.capabilities.telemetry.quantities import readings_of
 from ssgovern.capabilities.telemetry.subscribed import subscribed_pairs
+from ssgovern.sdk.telemetry.quantities import readings_of
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 NAMES = st.sampled_from("abcdefghijklmnopqrst")

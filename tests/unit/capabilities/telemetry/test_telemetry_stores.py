@@ -26,7 +26,6 @@ from support.waiting import wait_until
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.ingest.batch import TRACE_ID
-from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_VALUE_CHARS_MAX
 from ssgovern.capabilities.telemetry.store import trace_filter
 from ssgovern.capabilities.telemetry.store.database import Database, QueryScope
 from ssgovern.capabilities.telemetry.store.segments import DuckRecords
@@ -37,6 +36,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.sdk.telemetry.limits import TELEMETRY_VALUE_CHARS_MAX
 
 
 @pytest.fixture

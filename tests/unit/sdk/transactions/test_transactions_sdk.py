@@ -16,9 +16,9 @@ from support.waiting import now, until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
-from ssgovern.capabilities.telemetry.sdk.messages import add_span
 from ssgovern.sdk.calls.context import CURRENT, CallContext
 from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.telemetry.messages import add_span
 from ssgovern.sdk.transactions.ids import shard_of_id
 from ssgovern.wire.pb import transactions_pb2 as pb
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReport

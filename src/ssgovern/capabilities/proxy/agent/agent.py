@@ -26,11 +26,11 @@ from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.proxy.reporting.reporter import ProxyReporter
 from ssgovern.capabilities.proxy.xds.resources import ResourceKind
 from ssgovern.capabilities.proxy.xds.server import AdsServer
-from ssgovern.capabilities.telemetry.sdk.reporter import flush_reports_soon
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.names import parse_name
 from ssgovern.sdk.calls.state import ServedPlace
+from ssgovern.sdk.telemetry.reporter import flush_reports_soon
 
 
 class _Warnings(logging.Handler):

@@ -27,12 +27,12 @@ from ssgovern.capabilities.proxy.reporting import statistics
 from ssgovern.capabilities.proxy.reporting.counting import Called, ProxyTally, routes_by_cluster
 from ssgovern.capabilities.proxy.reporting.rule_statistics import RuleStatistics
 from ssgovern.capabilities.proxy.reporting.spans import call_span
-from ssgovern.capabilities.telemetry.sdk.reporter import configure_reporting, report_for
 from ssgovern.errors import UnavailableError
 from ssgovern.sdk.calls.context import CallerIdentity
 from ssgovern.sdk.calls.counts import AttemptKey, CallCounts, CallSeries
 from ssgovern.sdk.calls.link import RegistryLink
 from ssgovern.sdk.calls.state import CalledInstance, GovernorState, ServedPlace
+from ssgovern.sdk.telemetry.reporter import configure_reporting, report_for
 
 _logger = logging.getLogger("ssgovern.reporter")
 

@@ -21,7 +21,6 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.alarms.measuring import measure
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
-from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.capability import in_namespace
@@ -29,6 +28,7 @@ from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import AlarmRule, RuleDocument, SwitchRule, in_order
 from ssgovern.sdk.rules.language.parsing import read_canonical
+from ssgovern.sdk.telemetry.collectors import find_collectors
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import TRANSACTIONS
 from ssgovern.wire.codec import key_from_wire

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import SampleSender, Subject
 from ssgovern.capabilities.telemetry.answers import LatestSample
-from ssgovern.capabilities.telemetry.quantities import readings_of
+from ssgovern.sdk.telemetry.quantities import readings_of
 
 HELD_MS = 80_000
 """A sample stands for its sender this long, because OpenTelemetry sends one a minute."""

@@ -14,10 +14,10 @@ from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
 from ssgovern.capabilities.telemetry.answers import CallFigures, SampleSeries, SignCount
-from ssgovern.capabilities.telemetry.quantities import QUANTITIES, Quantity, Readings, labels_of
 from ssgovern.capabilities.telemetry.rule_counts import RuleCounts
 from ssgovern.sdk.rules.language.matching import compile_patterns
 from ssgovern.sdk.rules.language.model import AlarmCondition
+from ssgovern.sdk.telemetry.quantities import QUANTITIES, Quantity, Readings, labels_of
 
 OF_CALLS = ("rate", "error-ratio", "p50", "p95", "p99", "refused-ratio", "open-breakers")
 OF_PROCESSES = {

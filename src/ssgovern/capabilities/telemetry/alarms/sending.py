@@ -31,10 +31,10 @@ from ssgovern.capabilities.telemetry.alarms.receivers import (
     AlarmReceiver,
     ReceiverList,
 )
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.sdk.calls.retry_after import retry_after_s
+from ssgovern.sdk.telemetry.collectors import COLLECTORS
 
 _ANSWER_BYTES_MAX = 4 << 10
 _WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")

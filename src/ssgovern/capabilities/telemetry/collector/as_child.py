@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from ssgovern.capabilities.telemetry.answers import CollectorState
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError
 from ssgovern.model import instance_id
@@ -23,6 +22,7 @@ from ssgovern.runtime.process import allow_connections, loop_factory
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
 from ssgovern.sdk.client.registry import connect
+from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.node.config.keys import ServerConfig, with_all_sections
 from ssgovern.server.node.config.topology import parse_address
 from ssgovern.server.node.logs import set_up_logs

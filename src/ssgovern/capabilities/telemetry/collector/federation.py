@@ -29,7 +29,6 @@ from ssgovern.capabilities.telemetry.queries import (
     TelemetryQuery,
     TotalsQuery,
 )
-from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_CONNECT_MS
 from ssgovern.capabilities.telemetry.store.database import QueryScope
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -40,6 +39,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.telemetry.limits import TELEMETRY_CONNECT_MS
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 

@@ -35,11 +35,11 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 )
 from ssgovern.capabilities.telemetry.ingest.deliveries import RESPONSES, Signal, TelemetryDelivery
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanTable
-from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF
 from ssgovern.capabilities.telemetry.store.records import level_of
 from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.sdk.telemetry.collectors import PROTOBUF
 
 log = logging.getLogger("ssgovern.telemetry")
 

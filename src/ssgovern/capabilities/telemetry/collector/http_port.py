@@ -31,7 +31,6 @@ from ssgovern.capabilities.telemetry.exchange import (
     TEST_RECEIVER_PATH,
 )
 from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
-from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -39,6 +38,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes, text_response
 from ssgovern.server.api.http.listening import ListenerLeft
 from ssgovern.server.api.http.port.proxies import is_of_browser

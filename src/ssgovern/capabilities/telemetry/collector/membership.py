@@ -17,7 +17,6 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.ingest.addresses import RecentTable
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS, find_collectors
 from ssgovern.errors import (
     ConfigError,
     PermissionDeniedError,
@@ -27,6 +26,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Reach
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

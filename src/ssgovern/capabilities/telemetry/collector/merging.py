@@ -14,10 +14,10 @@ from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer
 from ssgovern.capabilities.telemetry.collector.totals import BOUNDS_S
 from ssgovern.capabilities.telemetry.collector.version_answers import version_fields
 from ssgovern.capabilities.telemetry.collector.views import summed_views
-from ssgovern.capabilities.telemetry.quantities import QUANTITIES, STALE_MS, readings_of
 from ssgovern.capabilities.telemetry.store import rule_reads
 from ssgovern.capabilities.telemetry.store.count_reads import SampleTally
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.telemetry.quantities import QUANTITIES, STALE_MS, readings_of
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
 

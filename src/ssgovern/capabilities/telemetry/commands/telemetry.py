@@ -13,12 +13,12 @@ import click
 from ssgovern.capabilities.telemetry.commands.metrics import metrics
 from ssgovern.capabilities.telemetry.commands.queries import COMMANDS
 from ssgovern.capabilities.telemetry.commands.rule_counts import rules
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import print_facts
 from ssgovern.errors import ConfigError
 from ssgovern.runtime.container import describe_probe
+from ssgovern.sdk.telemetry.collectors import COLLECTORS
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.telemetry.answers import CollectorState

@@ -5,8 +5,8 @@ from __future__ import annotations
 from ssgovern.capabilities.telemetry.answers import CallFigures
 from ssgovern.capabilities.telemetry.console.addresses import RANGES_S, PageAddress, around
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
-from ssgovern.capabilities.telemetry.log_text import without_colours
 from ssgovern.capabilities.telemetry.search import SearchTerm, terms_of
+from ssgovern.sdk.telemetry.log_text import without_colours
 from ssgovern.server.api.http.console.rendering import Renderer, size, span
 from ssgovern.server.api.http.console.texts import TEXTS
 

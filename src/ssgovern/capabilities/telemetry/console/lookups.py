@@ -10,10 +10,10 @@ from typing import NamedTuple
 from ssgovern.capabilities.telemetry.answers import CollectorList
 from ssgovern.capabilities.telemetry.console.bounds import ITEM, NamespaceBounds, read_bounds
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
-from ssgovern.capabilities.telemetry.sdk.collectors import COLLECTORS
 from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Reach
+from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.site import Site
 

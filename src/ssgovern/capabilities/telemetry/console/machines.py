@@ -23,8 +23,8 @@ from ssgovern.capabilities.telemetry.console.charts import (
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.console.measures import Measure
-from ssgovern.capabilities.telemetry.quantities import STALE_MS, Readings, readings_of
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
+from ssgovern.sdk.telemetry.quantities import STALE_MS, Readings, readings_of
 
 TABLE_RANGES = ("15m", "1h")
 """The time ranges that the user can choose for the tables of machines and runtimes.

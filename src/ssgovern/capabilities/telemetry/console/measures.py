@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.charts import ChartUnit
-from ssgovern.capabilities.telemetry.quantities import QUANTITIES, Quantity, Readings
+from ssgovern.sdk.telemetry.quantities import QUANTITIES, Quantity, Readings
 
 
 class Measure(NamedTuple):

@@ -16,8 +16,8 @@ from ssgovern.capabilities.telemetry.console.scans import scanned
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
 from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import TraceQuery, TracesQuery
-from ssgovern.capabilities.telemetry.trace_ids import ID_FORMS, PRINTED_ID, searched_id
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.sdk.telemetry.trace_ids import ID_FORMS, PRINTED_ID, searched_id
 
 _SPANS_PER_PAGE = 200
 _SKIPPED_MAX = 900

@@ -21,9 +21,9 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     service_name,
     short,
 )
-from ssgovern.capabilities.telemetry.log_text import cut
-from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_VALUE_CHARS_MAX
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.sdk.telemetry.limits import TELEMETRY_VALUE_CHARS_MAX
+from ssgovern.sdk.telemetry.log_text import cut
 
 _PRODUCTION = ("production", "prod", "prd")
 _NOT_IN_NAMES = re.compile(r"[^\w.-]+")

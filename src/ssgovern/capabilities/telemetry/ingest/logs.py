@@ -12,7 +12,6 @@ from typing import Literal, NamedTuple
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 
-from ssgovern.capabilities.telemetry import log_text
 from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook, RecentTable
 from ssgovern.capabilities.telemetry.ingest.attributes import (
     cut_texts,
@@ -30,6 +29,7 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
     short,
 )
 from ssgovern.capabilities.telemetry.ingest.instance_names import under_registered_id
+from ssgovern.sdk.telemetry import log_text
 from ssgovern.wire.codec import decode
 
 LevelName = Literal["debug", "info", "warning", "error", "fatal"]

@@ -15,8 +15,8 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ssgovern.capabilities.telemetry.log_text import decoded
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.sdk.telemetry.log_text import decoded
 from ssgovern.text import decode_text
 
 _IDS = ("trace_id", "span_id", "parent_span_id")

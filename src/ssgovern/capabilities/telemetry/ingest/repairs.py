@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.log_text import decoded
+from ssgovern.sdk.telemetry.log_text import decoded
 from ssgovern.wire.codec import MALFORMED
 
 _DEPTH_MAX = 32

@@ -15,7 +15,7 @@ from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of
 from ssgovern.capabilities.telemetry.ingest.batch import short
 from ssgovern.capabilities.telemetry.ingest.conventions import call_of
 from ssgovern.capabilities.telemetry.skywalking import limits
-from ssgovern.capabilities.telemetry.trace_ids import stored_id
+from ssgovern.sdk.telemetry.trace_ids import stored_id
 from ssgovern.wire.pb.skywalking_pb2 import SwPair, SwSegment
 
 _ENTRY, _EXIT = 0, 1

@@ -22,7 +22,7 @@ from ssgovern.capabilities.telemetry.skywalking.spans import (
     spans_of,
     texts_in,
 )
-from ssgovern.capabilities.telemetry.trace_ids import stored_id
+from ssgovern.sdk.telemetry.trace_ids import stored_id
 from ssgovern.wire.pb.skywalking_pb2 import SwJvmSamples, SwLog, SwSegment
 
 _UNTRACED = ("", "N/A", "Ignored_Trace")

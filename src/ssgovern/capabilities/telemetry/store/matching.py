@@ -13,9 +13,9 @@ from collections.abc import Iterator
 
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES
 from ssgovern.capabilities.telemetry.ingest.repairs import varint
-from ssgovern.capabilities.telemetry.log_text import severity_of
 from ssgovern.capabilities.telemetry.search import SearchTerm
 from ssgovern.capabilities.telemetry.store.database import re2_literal
+from ssgovern.sdk.telemetry.log_text import severity_of
 
 EMITTER_FIELDS = ("service", "instance", "version", "machine")
 SPAN_FIELDS = ("name", "route", "peer", "lane")

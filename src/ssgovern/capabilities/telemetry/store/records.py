@@ -27,9 +27,9 @@ from ssgovern.capabilities.telemetry.ingest.batch import (
 )
 from ssgovern.capabilities.telemetry.ingest.logs import SEVERITIES, LevelName
 from ssgovern.capabilities.telemetry.ingest.span_table import SpanRow
-from ssgovern.capabilities.telemetry.log_text import without_colours
 from ssgovern.capabilities.telemetry.queries import LogsQuery, LogSummaryQuery, TracesQuery
 from ssgovern.capabilities.telemetry.store.database import QueryScope
+from ssgovern.sdk.telemetry.log_text import without_colours
 
 _KINDS: dict[int, Literal["server", "client", "producer", "consumer"]] = {
     2: "server",

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from ssgovern.capabilities.telemetry.sdk.limits import TELEMETRY_CONNECT_MS
-from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import ConfigError, LimitExceededError, UnavailableError
 from ssgovern.sdk.calls.retry_after import retry_after_s
+from ssgovern.sdk.telemetry.limits import TELEMETRY_CONNECT_MS
+from ssgovern.sdk.telemetry.timed_http import posted
 from ssgovern.text import decode_text
 from ssgovern.version import __version__
 

@@ -18,12 +18,12 @@ from support.telemetry import CLIENT, NOW_MS, Stores, edges_in, span, spans_of
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.collector.intake import Intake
-from ssgovern.capabilities.telemetry.quantities import QUANTITIES, readings_of
 from ssgovern.capabilities.telemetry.skywalking import limits
 from ssgovern.capabilities.telemetry.skywalking.port import SkyWalkingPort
 from ssgovern.errors import UnauthenticatedError, UnavailableError
 from ssgovern.model import Instance, Reach, ServiceKey
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.telemetry.quantities import QUANTITIES, readings_of
 from ssgovern.wire.pb import skywalking_pb2 as pb
 
 SEGMENTS = "/skywalking.v3.TraceSegmentReportService/collect"

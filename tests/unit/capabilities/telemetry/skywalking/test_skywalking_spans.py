@@ -11,10 +11,10 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.capabilities.telemetry.console.records import trace_id_in
 from ssgovern.capabilities.telemetry.ingest.conventions import call_of
-from ssgovern.capabilities.telemetry.programs.entries import LogEntry
-from ssgovern.capabilities.telemetry.programs.fields import line_of
 from ssgovern.capabilities.telemetry.queries import LogsQuery
 from ssgovern.capabilities.telemetry.skywalking.spans import spans_of
+from ssgovern.sdk.telemetry.programs.entries import LogEntry
+from ssgovern.sdk.telemetry.programs.fields import line_of
 from ssgovern.wire.pb.skywalking_pb2 import SwSegment
 
 JAVA_ID = "a" * 32 + ".57.17000000000000001"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from ssgovern.capabilities.telemetry.sdk import limits
+from ssgovern.sdk.telemetry import limits
 
 DEBUG, INFO, WARNING, ERROR, FATAL = 5, 9, 13, 17, 21
 """OpenTelemetry's severities. 0 means that the level is not known."""

@@ -13,9 +13,9 @@ from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from ssgovern.capabilities.telemetry.sdk import limits, messages
-from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement
 from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.telemetry import limits, messages
+from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CELLS_PER_REPORT = 20_000

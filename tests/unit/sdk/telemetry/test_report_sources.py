@@ -17,23 +17,23 @@ from hypothesis import strategies as st
 from opentelemetry import trace
 from support.call_cores import Ruled
 
-from ssgovern.capabilities.telemetry.sdk.logs import LogTap
-from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
-from ssgovern.capabilities.telemetry.sdk.messages import Measurement
-from ssgovern.capabilities.telemetry.sdk.process import ProcessSampler
-from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
-from ssgovern.capabilities.telemetry.sdk.settings import (
-    LOGS_OFF,
-    ReportSettings,
-    read_environment,
-    read_settings,
-)
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.context import CURRENT
 from ssgovern.sdk.calls.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
 from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX
 from ssgovern.sdk.calls.state import GovernorState, OpenBreaker
 from ssgovern.sdk.hooks.wsgi_middleware import serve
+from ssgovern.sdk.telemetry.logs import LogTap
+from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler
+from ssgovern.sdk.telemetry.messages import Measurement
+from ssgovern.sdk.telemetry.process import ProcessSampler
+from ssgovern.sdk.telemetry.rule_samples import RuleSampler
+from ssgovern.sdk.telemetry.settings import (
+    LOGS_OFF,
+    ReportSettings,
+    read_environment,
+    read_settings,
+)
 from ssgovern.server.node.config.load import _CLIENT_VARIABLES
 
 NAMES = [each.name for each in fields(ReportSettings)]

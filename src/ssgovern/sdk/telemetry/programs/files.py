@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ssgovern.capabilities.telemetry.programs import limits
+from ssgovern.sdk.telemetry.programs import limits
 from ssgovern.text import marked_encoding
 
 _CHUNK_BYTES = 64 << 10

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from ssgovern.capabilities.telemetry.sdk.messages import Measurement
 from ssgovern.sdk.calls.counts import (
     CALLEE_SIDE,
     CELLS_PER_DOUBLING,
@@ -15,6 +14,7 @@ from ssgovern.sdk.calls.counts import (
     CallSeries,
 )
 from ssgovern.sdk.calls.state import GovernorState
+from ssgovern.sdk.telemetry.messages import Measurement
 
 ZEROS_S = 60.0
 """How long a series that has fallen to zero is still reported, so that alarms see it recover."""

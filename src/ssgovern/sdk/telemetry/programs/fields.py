@@ -7,10 +7,10 @@ import re
 from collections.abc import Iterator
 from datetime import datetime
 
-from ssgovern.capabilities.telemetry import log_text
-from ssgovern.capabilities.telemetry.programs.entries import LogEntry
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine
-from ssgovern.capabilities.telemetry.trace_ids import searched_id
+from ssgovern.sdk.telemetry import log_text
+from ssgovern.sdk.telemetry.messages import LoggedLine
+from ssgovern.sdk.telemetry.programs.entries import LogEntry
+from ssgovern.sdk.telemetry.trace_ids import searched_id
 
 _MESSAGES = ("message", "msg", "event", "log", "Message", "@m", "@mt")
 _TIMES = ("@timestamp", "timestamp", "time", "ts", "asctime", "Timestamp", "@t")

@@ -17,16 +17,16 @@ import traceback
 from collections.abc import Callable
 from random import Random
 
-from ssgovern.capabilities.telemetry.log_text import cut
-from ssgovern.capabilities.telemetry.sdk import limits
-from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, encodable
-from ssgovern.capabilities.telemetry.sdk.settings import LOGS_OFF
 from ssgovern.sdk.calls.context import (
     CURRENT,
     opentelemetry_parent,
     request_that_raised,
 )
+from ssgovern.sdk.telemetry import limits
+from ssgovern.sdk.telemetry.inbox import BoundedInbox
+from ssgovern.sdk.telemetry.log_text import cut
+from ssgovern.sdk.telemetry.messages import LoggedLine, encodable
+from ssgovern.sdk.telemetry.settings import LOGS_OFF
 
 LogFilter = Callable[[logging.LogRecord], object]
 

@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ssgovern.capabilities.telemetry.log_text import TRACEBACK
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine
+from ssgovern.sdk.telemetry.log_text import TRACEBACK
+from ssgovern.sdk.telemetry.messages import LoggedLine
 
 _KEPT_S = 10.0
 _MESSAGES_MAX = 2_048

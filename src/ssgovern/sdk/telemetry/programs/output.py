@@ -16,7 +16,7 @@ import tty
 from collections import deque
 from contextlib import suppress
 
-from ssgovern.capabilities.telemetry.programs import limits
+from ssgovern.sdk.telemetry.programs import limits
 
 _CHUNK_BYTES = 64 << 10
 _CHUNK_COST_BYTES = 100

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.telemetry.log_text import (
+from ssgovern.sdk.telemetry.log_text import (
     TRACEBACK,
     WARNING,
     cut,
@@ -17,7 +17,7 @@ from ssgovern.capabilities.telemetry.log_text import (
     severity_in,
     without_colours,
 )
-from ssgovern.capabilities.telemetry.programs import limits
+from ssgovern.sdk.telemetry.programs import limits
 
 QUIET_S = 0.5
 """An entry is complete when its stream has been silent for this long."""

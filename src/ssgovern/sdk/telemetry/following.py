@@ -13,14 +13,6 @@ import logging
 import threading
 from collections.abc import Mapping
 
-from ssgovern.capabilities.telemetry.sdk.collectors import find_collectors
-from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
-from ssgovern.capabilities.telemetry.sdk.settings import (
-    NAMESPACE_ITEM,
-    SettingChanges,
-    item_of,
-    read_settings,
-)
 from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import Usage
@@ -31,6 +23,14 @@ from ssgovern.sdk.configuration.configuration import item_source
 from ssgovern.sdk.configuration.following import ItemFollower
 from ssgovern.sdk.configuration.reading import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
+from ssgovern.sdk.telemetry.collectors import find_collectors
+from ssgovern.sdk.telemetry.posting import CollectorEndpoint
+from ssgovern.sdk.telemetry.settings import (
+    NAMESPACE_ITEM,
+    SettingChanges,
+    item_of,
+    read_settings,
+)
 
 _logger = logging.getLogger("ssgovern.reporter")
 

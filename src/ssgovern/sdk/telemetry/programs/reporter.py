@@ -19,23 +19,23 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from typing import NamedTuple, Self
 
-from ssgovern.capabilities.telemetry.programs.entries import QUIET_S, EntrySplitter, LogEntry
-from ssgovern.capabilities.telemetry.programs.fields import line_of
-from ssgovern.capabilities.telemetry.programs.files import FollowedFile, LogFiles
-from ssgovern.capabilities.telemetry.programs.output import OutputTap, tap_output
-from ssgovern.capabilities.telemetry.programs.processes import ProgramSampler
-from ssgovern.capabilities.telemetry.programs.repeats import SentMessages, exports_logs
-from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
-from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
-from ssgovern.capabilities.telemetry.sdk.logs import SENT_PIPE
-from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
-from ssgovern.capabilities.telemetry.sdk.messages import LoggedLine, encodable
-from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
-from ssgovern.capabilities.telemetry.sdk.reporter import FLUSH_S
-from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings, read_environment
 from ssgovern.model import instance_id
 from ssgovern.sdk.client.registering.presence import Place
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry.delivery import ReportSender
+from ssgovern.sdk.telemetry.following import CollectorFinder, SettingsFeed
+from ssgovern.sdk.telemetry.logs import SENT_PIPE
+from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler
+from ssgovern.sdk.telemetry.messages import LoggedLine, encodable
+from ssgovern.sdk.telemetry.outbox import ReportOutbox
+from ssgovern.sdk.telemetry.programs.entries import QUIET_S, EntrySplitter, LogEntry
+from ssgovern.sdk.telemetry.programs.fields import line_of
+from ssgovern.sdk.telemetry.programs.files import FollowedFile, LogFiles
+from ssgovern.sdk.telemetry.programs.output import OutputTap, tap_output
+from ssgovern.sdk.telemetry.programs.processes import ProgramSampler
+from ssgovern.sdk.telemetry.programs.repeats import SentMessages, exports_logs
+from ssgovern.sdk.telemetry.reporter import FLUSH_S
+from ssgovern.sdk.telemetry.settings import ReportSettings, read_environment
 
 _TICK_S, _SEND_S = 0.2, 1.0
 _HELD_MAX = 20_000

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern.capabilities.telemetry.sdk.machine import UNREADABLE, psutil_or_none
-from ssgovern.capabilities.telemetry.sdk.messages import Measurement
+from ssgovern.sdk.telemetry.machine import UNREADABLE, psutil_or_none
+from ssgovern.sdk.telemetry.messages import Measurement
 
 
 class _Usage(NamedTuple):

@@ -17,19 +17,19 @@ import threading
 import time
 from random import Random
 
-from ssgovern.capabilities.telemetry.sdk.logs import LogFilter, LogTap
-from ssgovern.capabilities.telemetry.sdk.process import ProcessSampler
-from ssgovern.capabilities.telemetry.sdk.settings import (
+from ssgovern.runtime.threads import NativeThread, wait_for
+from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.client import arguments
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry.logs import LogFilter, LogTap
+from ssgovern.sdk.telemetry.process import ProcessSampler
+from ssgovern.sdk.telemetry.settings import (
     LOGS_OFF,
     ReportSettings,
     read_environment,
     read_settings,
 )
-from ssgovern.capabilities.telemetry.sdk.source import ReportedGovernor, ReportSource
-from ssgovern.runtime.threads import NativeThread, wait_for
-from ssgovern.sdk.calls.link import RegistryLink
-from ssgovern.sdk.client import arguments
-from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry.source import ReportedGovernor, ReportSource
 
 _logger = logging.getLogger("ssgovern.reporter")
 

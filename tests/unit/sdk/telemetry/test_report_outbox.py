@@ -16,13 +16,6 @@ from hypothesis import strategies as st
 from support.call_cores import Ruled
 from support.ports import free_port
 
-from ssgovern.capabilities.telemetry.sdk import limits as telemetry_limits
-from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
-from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
-from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
-from ssgovern.capabilities.telemetry.sdk.messages import CallKind, LoggedLine, Measurement, kind_of
-from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
-from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
 from ssgovern.sdk.calls.counts import (
     CALLEE_SIDE,
     CALLER_SIDE,
@@ -31,6 +24,13 @@ from ssgovern.sdk.calls.counts import (
     CallSpan,
 )
 from ssgovern.sdk.rules import limits as rule_limits
+from ssgovern.sdk.telemetry import limits as telemetry_limits
+from ssgovern.sdk.telemetry.delivery import ReportSender
+from ssgovern.sdk.telemetry.following import CollectorFinder
+from ssgovern.sdk.telemetry.inbox import BoundedInbox
+from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement, kind_of
+from ssgovern.sdk.telemetry.outbox import ReportOutbox
+from ssgovern.sdk.telemetry.posting import CollectorEndpoint
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 SENDER = {"namespace": "default", "service": "web"}

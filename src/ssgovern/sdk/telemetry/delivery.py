@@ -13,11 +13,11 @@ import os
 import time
 from collections.abc import Mapping
 
-from ssgovern.capabilities.telemetry.sdk import limits, posting
-from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder
-from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
-from ssgovern.capabilities.telemetry.sdk.posting import CollectorEndpoint
 from ssgovern.errors import PermissionDeniedError, UnavailableError
+from ssgovern.sdk.telemetry import limits, posting
+from ssgovern.sdk.telemetry.following import CollectorFinder
+from ssgovern.sdk.telemetry.outbox import ReportOutbox
+from ssgovern.sdk.telemetry.posting import CollectorEndpoint
 
 _logger = logging.getLogger("ssgovern.reporter")
 

@@ -11,11 +11,11 @@ import socket
 import zlib
 from dataclasses import dataclass, field
 
-from ssgovern.capabilities.telemetry.sdk import limits
-from ssgovern.capabilities.telemetry.sdk.collectors import PROTOBUF, REPORT_PATH
-from ssgovern.capabilities.telemetry.sdk.timed_http import posted
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import instance_id
+from ssgovern.sdk.telemetry import limits
+from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
+from ssgovern.sdk.telemetry.timed_http import posted
 from ssgovern.transport.tls import Trust
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb

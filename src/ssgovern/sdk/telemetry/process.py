@@ -13,8 +13,8 @@ from collections.abc import Iterator, Mapping
 from contextvars import Context
 from pathlib import Path
 
-from ssgovern.capabilities.telemetry.sdk.machine import UNREADABLE, psutil_or_none
-from ssgovern.capabilities.telemetry.sdk.messages import Measurement
+from ssgovern.sdk.telemetry.machine import UNREADABLE, psutil_or_none
+from ssgovern.sdk.telemetry.messages import Measurement
 
 _LOOPS_MAX = 16
 

@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ssgovern.capabilities.telemetry.quantities import VIRTUAL_DISKS, VIRTUAL_LINKS
-from ssgovern.capabilities.telemetry.sdk.messages import Measurement
+from ssgovern.sdk.telemetry.messages import Measurement
+from ssgovern.sdk.telemetry.quantities import VIRTUAL_DISKS, VIRTUAL_LINKS
 
 UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
 

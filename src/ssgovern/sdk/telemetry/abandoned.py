@@ -11,13 +11,13 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ssgovern.capabilities.telemetry.sdk.messages import CallKind
 from ssgovern.sdk.calls.counts import (
     ABANDONED,
     CELLS_PER_DOUBLING,
     NO_ANSWER,
     quantile_s,
 )
+from ssgovern.sdk.telemetry.messages import CallKind
 
 Histogram = tuple[CallKind, dict[int, int]]
 _Place = tuple[bool, str, str, str]

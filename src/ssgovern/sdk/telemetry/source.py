@@ -14,24 +14,6 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Protocol
 
-from ssgovern.capabilities.telemetry.sdk import limits
-from ssgovern.capabilities.telemetry.sdk.abandoned import AbandonedCalls
-from ssgovern.capabilities.telemetry.sdk.delivery import ReportSender
-from ssgovern.capabilities.telemetry.sdk.following import CollectorFinder, SettingsFeed
-from ssgovern.capabilities.telemetry.sdk.inbox import BoundedInbox
-from ssgovern.capabilities.telemetry.sdk.machine import MachineClaim, MachineSampler
-from ssgovern.capabilities.telemetry.sdk.messages import (
-    CallKind,
-    LoggedLine,
-    Measurement,
-    encodable,
-    kind_of,
-    kind_of_attempts,
-    standing_of,
-)
-from ssgovern.capabilities.telemetry.sdk.outbox import ReportOutbox
-from ssgovern.capabilities.telemetry.sdk.rule_samples import RuleSampler
-from ssgovern.capabilities.telemetry.sdk.settings import ReportSettings
 from ssgovern.model import instance_id
 from ssgovern.sdk.calls.context import CallerIdentity
 from ssgovern.sdk.calls.counts import (
@@ -44,6 +26,24 @@ from ssgovern.sdk.calls.counts import (
 from ssgovern.sdk.calls.link import RegistryLink
 from ssgovern.sdk.calls.state import GovernorState, ServedPlace
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry import limits
+from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
+from ssgovern.sdk.telemetry.delivery import ReportSender
+from ssgovern.sdk.telemetry.following import CollectorFinder, SettingsFeed
+from ssgovern.sdk.telemetry.inbox import BoundedInbox
+from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler
+from ssgovern.sdk.telemetry.messages import (
+    CallKind,
+    LoggedLine,
+    Measurement,
+    encodable,
+    kind_of,
+    kind_of_attempts,
+    standing_of,
+)
+from ssgovern.sdk.telemetry.outbox import ReportOutbox
+from ssgovern.sdk.telemetry.rule_samples import RuleSampler
+from ssgovern.sdk.telemetry.settings import ReportSettings
 from ssgovern.wire.pb.telemetry_pb2 import ReportedRule
 
 FIRST_TRACES = 5

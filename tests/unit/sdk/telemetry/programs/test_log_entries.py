@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.capabilities.telemetry import log_text
-from ssgovern.capabilities.telemetry.programs.entries import EntrySplitter, LogEntry
-from ssgovern.capabilities.telemetry.programs.fields import line_of
-from ssgovern.capabilities.telemetry.programs.files import LogFiles
-from ssgovern.capabilities.telemetry.programs.repeats import exports_logs
+from ssgovern.sdk.telemetry import log_text
+from ssgovern.sdk.telemetry.programs.entries import EntrySplitter, LogEntry
+from ssgovern.sdk.telemetry.programs.fields import line_of
+from ssgovern.sdk.telemetry.programs.files import LogFiles
+from ssgovern.sdk.telemetry.programs.repeats import exports_logs
 
 NOW_S = 1_800_000_000.0
 TRACES = {
