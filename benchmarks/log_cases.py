@@ -39,9 +39,9 @@ from (select range as n, hash(range) as h from range($start, $stop))
 
 def fill(directory: Path, lines: int) -> None:
     """Write the lines of the last day. The store makes its files, and SQL makes their rows."""
-    from ssgovern.capabilities.telemetry.ingest.batch import Emitter, TelemetryBatch
     from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-    from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+    from ssgovern.collector.ingest.batch import Emitter, TelemetryBatch
+    from ssgovern.collector.store.segments import DuckRecords
 
     settings, commits = TelemetrySettings(), 48
     first_s = int(time.time()) - 86_000

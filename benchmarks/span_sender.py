@@ -46,7 +46,7 @@ def template(number: int) -> list[bytes]:
     """Return a request, cut wherever half of an id belongs, so that each use has new traces."""
     from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-    from ssgovern.capabilities.telemetry.ingest.attributes import attributes_of
+    from ssgovern.collector.ingest.attributes import attributes_of
 
     gap, now_ns = os.urandom(8), time.time_ns()
     request = ExportTraceServiceRequest()

@@ -17,19 +17,19 @@ from typing import NamedTuple
 
 from benchmarks.span_sender import SPANS, template
 from ssgovern.capabilities.telemetry.answers import CallView
-from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
-from ssgovern.capabilities.telemetry.ingest.batch import (
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector.ingest.addresses import AddressBook
+from ssgovern.collector.ingest.batch import (
     INTERVAL_S,
     TRACE_ID,
     CallName,
     TelemetryBatch,
 )
-from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery, batch_of
-from ssgovern.capabilities.telemetry.ingest.span_table import START, TRACE_HI, TRACE_LO, column_of
-from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-from ssgovern.capabilities.telemetry.store.counts import CountStore
-from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S
-from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+from ssgovern.collector.ingest.deliveries import TelemetryDelivery, batch_of
+from ssgovern.collector.ingest.span_table import START, TRACE_HI, TRACE_LO, column_of
+from ssgovern.collector.store.counts import CountStore
+from ssgovern.collector.store.levels import DAY_S, HOUR_S
+from ssgovern.collector.store.segments import DuckRecords
 
 SERVICES, CELLS, TRACE_SPANS = 60, 3_000, 10
 _CELLS_PER_NAME = 12

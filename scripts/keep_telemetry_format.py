@@ -18,12 +18,12 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 )
 from opentelemetry.proto.metrics.v1.metrics_pb2 import AGGREGATION_TEMPORALITY_DELTA
 
-from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
-from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-from ssgovern.capabilities.telemetry.store.counts import CountStore
-from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory
-from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+from ssgovern.collector.ingest.deliveries import TelemetryDelivery
+from ssgovern.collector.store.counts import CountStore
+from ssgovern.collector.store.directory import CollectorDirectory
+from ssgovern.collector.store.segments import DuckRecords
+from ssgovern.collector.writer import Stored, TelemetryWriter
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 NOW_MS = 1_800_000_000_000

@@ -15,11 +15,11 @@ import duckdb
 
 from benchmarks.company.agents import PERIOD_S, Agents
 from benchmarks.company.plan import Company
-from ssgovern.capabilities.telemetry.ingest.addresses import AddressBook
-from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery, batch_of
-from ssgovern.capabilities.telemetry.store.counts import FILE, FIRST_CALL, CountStore
-from ssgovern.capabilities.telemetry.store.directory import CollectorDirectory
-from ssgovern.capabilities.telemetry.store.levels import DAY_S, HOUR_S
+from ssgovern.collector.ingest.addresses import AddressBook
+from ssgovern.collector.ingest.deliveries import TelemetryDelivery, batch_of
+from ssgovern.collector.store.counts import FILE, FIRST_CALL, CountStore
+from ssgovern.collector.store.directory import CollectorDirectory
+from ssgovern.collector.store.levels import DAY_S, HOUR_S
 
 _SENT_S, _FINE_S = 30, 1_200
 _OLD = 1 << 20

@@ -49,6 +49,10 @@ MOVED = {
     "capabilities.telemetry.programs": "sdk.telemetry.programs",
     "capabilities.telemetry.quantities": "sdk.telemetry.quantities",
     "capabilities.telemetry.trace_ids": "sdk.telemetry.trace_ids",
+    "capabilities.telemetry.collector": "collector",
+    "capabilities.telemetry.ingest": "collector.ingest",
+    "capabilities.telemetry.skywalking": "collector.skywalking",
+    "capabilities.telemetry.store": "collector.store",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -18,8 +18,8 @@ from support.record_stores import RecordStoreContract
 from support.telemetry import CollectorProcess, Watched, now_ms, post_report, report
 from support.waiting import wait_until
 
-from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
-from ssgovern.capabilities.telemetry.store.victorialogs import VictoriaRecords
+from ssgovern.collector.store.remote import RemoteSystem
+from ssgovern.collector.store.victorialogs import VictoriaRecords
 
 pytestmark = pytest.mark.skipif(not is_installed("victorialogs"), reason="it is not installed")
 

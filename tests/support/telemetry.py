@@ -24,16 +24,16 @@ import psutil
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from ssgovern.capabilities.telemetry.answers import CollectorState
-from ssgovern.capabilities.telemetry.collector.federation import encoded_answer, parse_question
-from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
-from ssgovern.capabilities.telemetry.collector.partials import PartialAnswer, read_partial
-from ssgovern.capabilities.telemetry.collector.writer import Stored, TelemetryWriter
-from ssgovern.capabilities.telemetry.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery, Question, TelemetryQuery
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-from ssgovern.capabilities.telemetry.store.counts import CountStore
-from ssgovern.capabilities.telemetry.store.database import QueryScope
-from ssgovern.capabilities.telemetry.store.segments import DuckRecords
+from ssgovern.collector.federation import encoded_answer, parse_question
+from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
+from ssgovern.collector.merging import follow_up, merged
+from ssgovern.collector.partials import PartialAnswer, read_partial
+from ssgovern.collector.store.counts import CountStore
+from ssgovern.collector.store.database import QueryScope
+from ssgovern.collector.store.segments import DuckRecords
+from ssgovern.collector.writer import Stored, TelemetryWriter
 from ssgovern.errors import SsGovernError
 from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.wire.pb import telemetry_pb2 as pb

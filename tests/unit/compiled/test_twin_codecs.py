@@ -11,7 +11,7 @@ import random_requests
 from random_histories import dump
 
 from ssgovern import compiled, limits
-from ssgovern.capabilities.telemetry.ingest.span_groups import group_spans
+from ssgovern.collector.ingest.span_groups import group_spans
 from ssgovern.core.replication.primary import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.core.storage.format import LogEntry, encode_records

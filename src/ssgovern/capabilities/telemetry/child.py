@@ -31,7 +31,7 @@ NOT_INSTALLED = "the collector needs more packages: pip install '.[telemetry]' i
 
 _PROGRAM = (
     "import os, sys; os.nice(5); sys.path[:] = sys.argv[1:]; "
-    "from ssgovern.capabilities.telemetry.collector.as_child import main; main()"
+    "from ssgovern.collector.as_child import main; main()"
 )
 """The child's program. It lowers its own priority, so that the node runs first when both need the
 same core.

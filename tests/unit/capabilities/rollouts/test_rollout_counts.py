@@ -19,8 +19,8 @@ from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import Roster, TelemetryObserver
 from ssgovern.capabilities.rollouts.reading import CountReader
-from ssgovern.capabilities.telemetry.collector.federation import parse_question
 from ssgovern.capabilities.telemetry.queries import QUERIES, SignsQuery, VersionsQuery
+from ssgovern.collector.federation import parse_question
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 AT_MS = NOW_MS - 20_000

@@ -15,9 +15,9 @@ from test_telemetry_pages import StoredTelemetry, Visitor
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
-from ssgovern.capabilities.telemetry.collector.span_reads import shape_of
 from ssgovern.capabilities.telemetry.console import folding
 from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.collector.span_reads import shape_of
 
 AT_MS = NOW_MS - 60_000
 SQL = {"db.system": "mysql"}

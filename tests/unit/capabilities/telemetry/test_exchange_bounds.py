@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 
 from ssgovern.capabilities.telemetry import exchange, limits
-from ssgovern.capabilities.telemetry.store.remote import RemoteSystem
+from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.errors import LimitExceededError, OverloadedError, UnavailableError
 from ssgovern.sdk.telemetry import posting
 from ssgovern.wire.pb import telemetry_pb2 as pb

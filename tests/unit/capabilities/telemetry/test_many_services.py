@@ -20,9 +20,9 @@ from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
 from ssgovern.capabilities.telemetry.alarms.measuring import measure
 from ssgovern.capabilities.telemetry.changes.bodies import ChangeScope
 from ssgovern.capabilities.telemetry.changes.instances import from_calls
-from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
 from ssgovern.capabilities.telemetry.history import short_history
-from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
+from ssgovern.collector.ingest.deliveries import TelemetryDelivery
+from ssgovern.collector.merging import follow_up, merged
 
 AT_MS, SERVICES = NOW_MS - 30_000, 2_100
 Both = tuple[Stores, Stores]

@@ -69,7 +69,7 @@ def test_a_collector_with_long_lines_loses_none(
     two: tuple[Stores, Stores], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A part that was cut for its size continues where it ended, not where the page ended."""
-    monkeypatch.setattr("ssgovern.capabilities.telemetry.collector.partials._TEXT_BYTES_MAX", 250)
+    monkeypatch.setattr("ssgovern.collector.partials._TEXT_BYTES_MAX", 250)
     log(two[0], [1, 2, 3, 4], " " * 100)
     log(two[1], [8, 9])
     assert sorted(int(each["body"]) for each in search(two, "logs")[0]) == [1, 2, 3, 4, 8, 9]

@@ -13,7 +13,7 @@ import pytest
 from ssgovern.capabilities.telemetry.changes.bodies import ChangeScope
 from ssgovern.capabilities.telemetry.changes.instances import from_calls
 from ssgovern.capabilities.telemetry.changes.listing import behind_failures
-from ssgovern.capabilities.telemetry.store.levels import plan_of
+from ssgovern.collector.store.levels import plan_of
 
 NOW_S, HOUR_S = 1_800_000_000, 3_600
 Run = tuple[str, int, int]

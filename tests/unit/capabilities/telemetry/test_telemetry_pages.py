@@ -23,11 +23,11 @@ from support.web import FarNodes, Site
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import MissingCollector
-from ssgovern.capabilities.telemetry.collector.federation import parse_question
-from ssgovern.capabilities.telemetry.collector.merging import follow_up, merged
 from ssgovern.capabilities.telemetry.console import machines, topology
-from ssgovern.capabilities.telemetry.ingest.deliveries import TelemetryDelivery
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService
+from ssgovern.collector.federation import parse_question
+from ssgovern.collector.ingest.deliveries import TelemetryDelivery
+from ssgovern.collector.merging import follow_up, merged
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey
 from ssgovern.server.api.http.console.console import Console

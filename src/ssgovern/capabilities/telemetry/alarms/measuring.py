@@ -18,8 +18,8 @@ from ssgovern.capabilities.telemetry.alarms.parts import CallParts, PartsQuery
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Subject
 from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
 from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
-from ssgovern.capabilities.telemetry.collector.histograms import grouped
-from ssgovern.capabilities.telemetry.ingest.batch import OTHER
+from ssgovern.collector.histograms import grouped
+from ssgovern.collector.ingest.batch import OTHER
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError
 from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.sdk.rules.language.alarm_conditions import STATS

@@ -13,9 +13,9 @@ from ssgovern.capabilities.telemetry.alarms.bodies import ReceiverChange, Receiv
 from ssgovern.capabilities.telemetry.alarms.cluster import RealAlarmCluster
 from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator
 from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
-from ssgovern.capabilities.telemetry.collector.federation import Federation
-from ssgovern.capabilities.telemetry.collector.membership import CollectorMembership
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector.federation import Federation
+from ssgovern.collector.membership import CollectorMembership
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup

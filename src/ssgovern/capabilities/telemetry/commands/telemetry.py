@@ -133,8 +133,8 @@ def telemetry(
 async def _collect(
     config: ServerConfig, server: str, token_file: str | None, *, insecure: bool
 ) -> int:
-    from ssgovern.capabilities.telemetry.collector.process import Collector, CollectorPlan
     from ssgovern.cli.interrupt import stop_requested
+    from ssgovern.collector.process import Collector, CollectorPlan
     from ssgovern.runtime.real import RealRuntime
     from ssgovern.runtime.tasks import cancelled
     from ssgovern.sdk.client.connecting.credentials import read_token

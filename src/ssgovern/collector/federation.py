@@ -1,0 +1,204 @@
+"""Answers a query from the data of all collectors, by merging their partial answers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Executor
+from typing import Any, TypeVar, TypeVarTuple
+
+from pydantic import ValidationError
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import (
+    CollectorState,
+    MissingCollector,
+    TelemetryAnswer,
+    TelemetryTotals,
+)
+from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, AnswerBytes, post
+from ssgovern.capabilities.telemetry.queries import (
+    NO_SUCH_QUERY,
+    QUERIES,
+    Question,
+    TelemetryQuery,
+    TotalsQuery,
+)
+from ssgovern.collector.exposition import exposition_of
+from ssgovern.collector.membership import CollectorMembership
+from ssgovern.collector.merging import follow_up, merged
+from ssgovern.collector.partials import PartialAnswer, read_partial
+from ssgovern.collector.store.database import QueryScope
+from ssgovern.collector.writer import TelemetryWriter
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    OverloadedError,
+    SsGovernError,
+    UnavailableError,
+    UnsupportedTypeError,
+)
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.telemetry.limits import TELEMETRY_CONNECT_MS
+from ssgovern.transport.tls import TlsDialler
+from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
+
+A = TypeVar("A", bound=TelemetryAnswer)
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class Federation:
+    """Answers queries from the data of all collectors.
+
+    Use it only from the collector's event loop. The reading and merging run in `threads`.
+    """
+
+    def __init__(
+        self,
+        writer: TelemetryWriter,
+        membership: CollectorMembership,
+        threads: Executor,
+        state: Callable[[], CollectorState],
+        tls: TlsDialler | None,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._writer = writer
+        self._membership = membership
+        self._threads = threads
+        self._state = state
+        self._tls = tls
+        self._wall_ms = wall_ms
+        self._waiting = 0
+        self._answers = AnswerBytes()
+
+    async def ask(self, query: TelemetryQuery[A]) -> A:
+        """Answer a query that the collector itself asks, with no limit on what it may see.
+
+        Raises SsGovernError.
+        """
+        return await self._answer(query, query.question(self._wall_ms(), None))
+
+    async def answer_json(self, body: bytes) -> bytes:
+        """Answer a node's question."""
+        query, question = parse_question(body)
+        return await self._in_thread(encoded_answer, query, await self._answer(query, question))
+
+    async def partial_json(self, body: bytes) -> bytes:
+        """Answer another collector's question from the local stores."""
+        return await self._in_thread(_json_of, await self._own_partial(*parse_question(body)))
+
+    async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
+        with self._answers.share() as reserve:
+            partials, missing = await self._gather(query, question, reserve)
+            if (second := await self._in_thread(follow_up, query, partials)) is not None:
+                changes = {"kind": second.kind, "query": second.model_dump(exclude_defaults=True)}
+                query, question = (
+                    second,
+                    question.model_copy(update={**changes, "focus": second.focus}),
+                )
+                partials, also = await self._gather(query, question, reserve)
+                missing = list({each.id: each for each in missing + also}.values())
+            return await self._in_thread(merged, query, partials, missing, self._wall_ms())
+
+    async def _gather(
+        self, query: TelemetryQuery[Any], question: Question, reserve: Callable[[int], None]
+    ) -> tuple[list[PartialAnswer], list[MissingCollector]]:
+        outcomes: dict[str, PartialAnswer | SsGovernError] = {}
+
+        async def fetch(peer: CollectorAddress | None) -> None:
+            id_ = (peer or self._membership.own).id
+            try:
+                partial = (
+                    self._own_partial(query, question)
+                    if peer is None
+                    else self._partial_of(peer, question, reserve)
+                )
+                outcomes[id_] = await partial
+            except SsGovernError as error:
+                outcomes[id_] = error
+
+        async with TaskGroup() as tasks:
+            tasks.create_task(fetch(None))
+            shared = self._membership.own.store if query.action == "telemetry-read" else ""
+            for peer in await self._membership.peers():
+                # Skip a peer that uses the same store as this collector: the local partial already
+                # includes that peer's spans and logs.
+                if not shared or peer.store != shared:
+                    tasks.create_task(fetch(peer))
+        partials = [each for each in outcomes.values() if isinstance(each, PartialAnswer)]
+        if not partials:
+            own = outcomes[self._membership.own.id]
+            assert isinstance(own, SsGovernError), "there is no partial"
+            raise own
+        missing = [
+            MissingCollector(id=id_, reason=each.message)
+            for id_ in sorted(outcomes)
+            if isinstance(each := outcomes[id_], SsGovernError)
+        ]
+        return partials, missing
+
+    async def _own_partial(self, query: TelemetryQuery[Any], question: Question) -> PartialAnswer:
+        scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
+        return await self._in_thread(read_partial, self._writer, self._state(), scope, query)
+
+    async def _partial_of(
+        self, peer: CollectorAddress, question: Question, reserve: Callable[[int], None]
+    ) -> PartialAnswer:
+        if not peer.is_available:
+            raise UnavailableError("it is down or disabled")
+        trust = None if self._tls is None else self._tls.trust(peer.host, peer.port)
+        key, body = self._membership.query_key, question.model_dump_json().encode()
+        timeout_ms = limits.TELEMETRY_QUERY_MS + TELEMETRY_CONNECT_MS
+        encoded = await post(peer, trust, PARTIAL_PATH, key, body, timeout_ms, reserve)
+        try:
+            return await self._in_thread(PartialAnswer.model_validate_json, encoded)
+        except ValidationError:
+            raise UnavailableError(
+                "its answer is not understood: does it run another version?"
+            ) from None
+
+    async def _in_thread(self, function: Callable[[*Ts], T], *args: *Ts) -> T:
+        if self._waiting >= limits.TELEMETRY_QUERIES_MAX + limits.TELEMETRY_COLLECTORS_MAX:
+            raise OverloadedError("too many queries are waiting in the collector: try again")
+        self._waiting += 1
+        try:
+            return await asyncio.get_running_loop().run_in_executor(self._threads, function, *args)
+        finally:
+            self._waiting -= 1
+
+
+def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
+    """Parse the JSON message (a `Question`) that carries a query; return the query and the message.
+
+    Raises InvalidArgumentError, UnsupportedTypeError.
+    """
+    try:
+        question = Question.model_validate_json(body)
+        if question.kind not in QUERIES:
+            raise UnsupportedTypeError(f"{NO_SUCH_QUERY} {question.kind!r}: upgrade it")
+        query = QUERIES[question.kind].model_validate(question.query)
+        return query.focused(**dict(question.focus)), question
+    except ValidationError as error:
+        name = ".".join(map(str, error.errors()[0]["loc"]))[:100] or "body"
+        raise InvalidArgumentError(
+            f"this collector does not understand {name}", field=name
+        ) from None
+
+
+def encoded_answer(query: TelemetryQuery[Any], answer: TelemetryAnswer) -> bytes:
+    """Return an answer as JSON, or as Prometheus's text if the query asks for that."""
+    if isinstance(query, TotalsQuery) and query.raw:
+        assert isinstance(answer, TelemetryTotals), "the query declares this type"
+        return _bounded(exposition_of(answer, query.namespace))
+    return _json_of(answer)
+
+
+def _json_of(answer: TelemetryAnswer | PartialAnswer) -> bytes:
+    return _bounded(answer.model_dump_json().encode())
+
+
+def _bounded(encoded: bytes) -> bytes:
+    if len(encoded) > (most := limits.TELEMETRY_ANSWER_BYTES_MAX):
+        raise LimitExceededError(f"the answer exceeds {most} bytes: ask for less", limit=most)
+    return encoded

@@ -1,0 +1,48 @@
+"""Recognizes the client spans of calls to ss-govern's own ports, which are no work of a service.
+
+Agents trace a registry's client like any other, so its long polls would be the slowest calls of a
+system. The path decides, because programs reach nodes by names and balancers that no node knows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from ssgovern.collector.ingest.conventions import SpanCall, has_key
+from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
+
+_is_url = has_key("url.full", "http.url")
+_OWN_URL = re.compile(
+    rb"""://[^/?]*(?:
+    # Kubernetes's paths start alike, so only those that it lacks are listed.
+    /api/v1/namespaces/[^/?]+/(?:
+        following/|services\?group=|services/[^/?]+/[^/?]+/instances\b|config/)
+    # A service may well have the routes /v1/logs and /v1/metrics, but hardly on OTLP's port.
+    |(?:/v1/traces|(?<=:4318)/v1/(?:logs|metrics))\Z
+    |/nacos/v[123]/
+    |(?:/ns/[^/?]+)?/ss-govern/watch
+    |/eureka/+(?:v2/)?(?:apps|vips|svips)\b
+    |/v1/(?:agent/(?:service|check|self)|(?:catalog|health)/services?\b|status/leader
+        |kv/[^?]*\?.*\b(?:index|recurse)\b)
+    )""",
+    re.VERBOSE,
+).search
+_OWN_METHODS = (
+    "/Request/request",
+    "/BiRequestStream/requestBiStream",
+    "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources",
+    "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
+    "/opentelemetry.proto.collector.logs.v1.LogsService/Export",
+    "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
+)
+
+
+def calls_own_port(call: SpanCall, encodings: Sequence[bytes]) -> bool:
+    """Whether all spans of a group call a registry or a collector. Usually reads one span."""
+    return call.route in _OWN_METHODS or (not call.is_database and all(map(_is_own, encodings)))
+
+
+def _is_own(encoded: bytes) -> bool:
+    attributes = SpanFieldsView.Span.FromString(encoded).attributes[:]
+    return any(_is_url(each) and _OWN_URL(each) for each in attributes)

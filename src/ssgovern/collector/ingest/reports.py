@@ -1,0 +1,222 @@
+"""Turns a telemetry report from the SDK into rows.
+
+The report's spans are stored in OTLP's form, like all other spans. They are never used to count
+calls, because the report itself contains the exact counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from opentelemetry.proto.resource.v1.resource_pb2 import Resource
+from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import CallView, Sign
+from ssgovern.collector.ingest.addresses import AddressBook
+from ssgovern.collector.ingest.attributes import attributes_of, cut_span
+from ssgovern.collector.ingest.batch import (
+    CELL_MAX,
+    CELL_MIN,
+    DURATION_US_MAX,
+    FAILED_CLASSES,
+    INTERVAL_S,
+    OTHER,
+    SPAN_ID,
+    TRACE_ID,
+    CallHistogram,
+    CallName,
+    Emitter,
+    RuleName,
+    TelemetryBatch,
+    hashed,
+    service_name,
+    short,
+)
+from ssgovern.collector.ingest.conventions import CONSUMER, SERVER
+from ssgovern.collector.ingest.logs import LogFields, add_log
+from ssgovern.collector.ingest.samples import add_sample
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import check_name
+from ssgovern.sdk.calls import counts
+from ssgovern.wire.codec import decode
+from ssgovern.wire.pb import telemetry_pb2 as pb
+
+_COUNT_MAX = 1 << 40
+"""The highest count accepted: far above any real count, but low enough for sums to fit 64 bits."""
+_LOSSES = ("calls", "spans", "logs", "samples")
+
+
+def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
+    """Add a report to a batch. Raises InvalidArgumentError, LimitExceededError."""
+    report = decode(pb.TelemetryReport, body)
+    if len(report.reporter) != 16 or not 0 < report.sequence < 1 << 63:
+        raise InvalidArgumentError("a report needs a reporter of 16 bytes and a sequence from 1")
+    check_name("namespace", report.namespace)
+    check_name("service", report.service)
+    emitter = _emitter_of(report)
+    items = len(report.spans) + len(report.logs) + len(report.samples) + len(report.losses)
+    items += sum(len(each.cells) or 1 for each in (*report.calls, *report.retried))
+    items += sum(len(each.cells) or 1 for each in report.attempts)
+    items += sum(len(each.cells) or 1 for each in (*report.ejected, *report.waiting))
+    if not batch.admits(emitter, "requests", items + len(report.rules)):
+        return
+    batch.check_attributes(sum(len(each.attributes) for each in report.spans))
+    batch.check_attributes(sum(len(each.attributes) for each in report.logs))
+    batch.check_attributes(sum(len(each.labels) for each in report.samples))
+    batch.receipt = report.reporter, report.sequence
+    skew_ms = batch.now_ms - report.sent_ms
+    if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
+        skew_ms = 0
+    _add_counts(report, emitter, skew_ms, batch)
+    emitter_id = batch.note_emitter(emitter)
+    for span in report.spans:
+        _add_span(span, emitter_id, skew_ms, batch, book)
+    # Ids grow from report to report, which has fewer than 2^18 items.
+    first_id = (hashed(report.reporter) >> 1) + (report.sequence % (1 << 40) << 18)
+    for log in report.logs:
+        time_us, texts = log.time_us + skew_ms * 1000, dict(log.attributes)
+        fields = LogFields(
+            time_us, log.severity, log.body, log.trace_id, log.span_id, log.lane, texts
+        )
+        add_log(batch, emitter_id, first_id, fields)
+    for each in report.samples:
+        time_ms = each.time_ms + skew_ms
+        add_sample(
+            batch, emitter, each.name, each.labels, time_ms, each.value, is_total=each.is_total
+        )
+    for counted in report.rules:
+        _add_rule(counted, emitter, skew_ms, batch)
+    for loss in report.losses:
+        if loss.what in _LOSSES:
+            batch.lose(emitter, loss.what, "sender", min(loss.count, _COUNT_MAX))
+        elif loss.what == "intervals":
+            batch.lose(emitter, loss.what, "merged", min(loss.count, _COUNT_MAX))
+
+
+def _emitter_of(report: pb.TelemetryReport) -> Emitter:
+    names = short(report.instance), short(report.version), short(report.machine)
+    keys = "ssg.namespace", "service.name", "service.instance.id", "service.version", "host.name"
+    texts = dict(zip(keys, (report.namespace, report.service, *names), strict=True))
+    resource = Resource(attributes=attributes_of(texts)).SerializeToString()
+    return Emitter(report.namespace, report.service, *names, resource)
+
+
+def _add_counts(
+    report: pb.TelemetryReport, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+) -> None:
+    own_instance = emitter.served_as
+    for calls in report.calls:
+        view = CallView.CALLEE if calls.is_incoming else CallView.CALLER
+        name, histogram = _name_of(calls, emitter, view), _histogram(calls, emitter, skew_ms, batch)
+        if calls.is_incoming:
+            batch.add_attempts(name, own_instance, histogram)
+        elif name.status_class in FAILED_CLASSES:
+            batch.add_own_signs(emitter, "dependencies", name.view, histogram)
+        batch.add_calls(name, histogram)
+    for calls in report.retried:
+        name = _name_of(calls, emitter, CallView.RETRIED)
+        batch.add_calls(name, _histogram(calls, emitter, skew_ms, batch))
+    for calls in report.attempts:
+        name = _name_of(calls, emitter, CallView.CALLER)
+        batch.add_attempts(name, _instance_of(calls), _histogram(calls, emitter, skew_ms, batch))
+    standing: dict[Sign, Iterable[pb.ReportedCalls]] = {
+        "ejected": report.ejected,
+        "waiting": report.waiting,
+    }
+    for sign, some in standing.items():
+        for calls in some:
+            name = _name_of(calls, emitter, CallView.CALLER)
+            at = name.namespace, name.callee, _instance_of(calls), name.version
+            batch.add_signs((*at, sign, name.view), _histogram(calls, emitter, skew_ms, batch))
+
+
+def _add_rule(each: pb.ReportedRule, emitter: Emitter, skew_ms: int, batch: TelemetryBatch) -> None:
+    counted = each.passed, each.refused, each.failed, each.completed, each.completed_ms
+    if max(counted) > _COUNT_MAX:
+        batch.lose(emitter, "samples", "invalid")
+        return
+    name = RuleName(
+        emitter.namespace,
+        service_name(each.callee) or emitter.service,
+        emitter.service,
+        "caller" if each.callee else "callee",
+        short(each.source),
+        each.rule[: limits.TELEMETRY_RULE_CHARS_MAX],
+        each.resource[: limits.TELEMETRY_RULE_CHARS_MAX],
+        short(each.resource_type),
+    )
+    time_us = batch.time_us(emitter, "samples", (each.time_ms + skew_ms) * 1000)
+    batch.rules.append((name, time_us // 1_000_000, counted))
+
+
+def _instance_of(calls: pb.ReportedCalls) -> str:
+    return OTHER if calls.instance == counts.OTHER else short(calls.instance)
+
+
+def _name_of(calls: pb.ReportedCalls, emitter: Emitter, view: CallView) -> CallName:
+    peer = service_name(calls.peer)
+    return CallName(
+        emitter.namespace,
+        emitter.service if view.is_callers else peer,
+        peer if view.is_callers else emitter.service,
+        short(calls.route),
+        short(calls.method),
+        min(calls.status_class, 5),
+        short(calls.lane),
+        short(calls.version),
+        int(view),
+    )
+
+
+def _histogram(
+    calls: pb.ReportedCalls, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+) -> CallHistogram:
+    if len(calls.cells) != len(calls.counts) or max(calls.counts, default=0) > _COUNT_MAX:
+        raise InvalidArgumentError("each cell of a histogram needs one plausible count")
+    # Attempts at an instance repeat other counts, whose wrong times are already counted.
+    total = 0 if calls.instance else sum(calls.counts)
+    time_us = batch.time_us(emitter, "calls", (calls.time_ms + skew_ms) * 1000, total)
+    interval_s = time_us // (INTERVAL_S * 1_000_000) * INTERVAL_S
+    histogram: CallHistogram = {}
+    for cell, count in zip(calls.cells, calls.counts, strict=True):
+        if count:
+            slot = interval_s, min(max(cell, CELL_MIN), CELL_MAX)
+            histogram[slot] = histogram.get(slot, 0) + count
+    return histogram
+
+
+def _add_span(
+    span: pb.ReportedSpan, emitter_id: int, skew_ms: int, batch: TelemetryBatch, book: AddressBook
+) -> None:
+    emitter = batch.emitters[emitter_id]
+    if len(span.trace_id) != 16 or len(span.span_id) != 8 or len(span.parent_id) not in (0, 8):
+        batch.lose(emitter, "spans", "invalid")
+        return
+    start_us = batch.time_us(emitter, "spans", span.start_us + skew_ms * 1000)
+    duration_us = min(max(span.duration_us, 0), DURATION_US_MAX)
+    name, kind = short(span.name), span.kind if span.kind <= CONSUMER else 0
+    peer, route, lane = service_name(span.peer), short(span.route), short(span.lane)
+    named = {"service.peer.name": peer, "http.route": route, "ssg.lane": lane}
+    encoded = Span(
+        trace_id=span.trace_id,
+        span_id=span.span_id,
+        parent_span_id=span.parent_id,
+        name=name,
+        kind=Span.SpanKind.ValueType(kind),
+        start_time_unix_nano=start_us * 1000,
+        end_time_unix_nano=(start_us + duration_us) * 1000,
+        attributes=attributes_of(named | dict(span.attributes)),
+        status=Status(code=Status.STATUS_CODE_ERROR) if span.failed else None,
+    ).SerializeToString()
+    if len(encoded) > limits.TELEMETRY_RECORD_BYTES_MAX:
+        batch.lose(emitter, "spans", "cut")
+        encoded = cut_span(encoded, batch.check_attributes)
+    hi, lo = TRACE_ID.unpack(span.trace_id)
+    [id_], [parent] = SPAN_ID.unpack(span.span_id), SPAN_ID.unpack(span.parent_id or bytes(8))
+    if parent and kind == SERVER:
+        book.on_server_span(parent, (emitter.namespace, emitter.service), batch.now_ms)
+    batch.spans.append((
+        start_us, hi, lo, id_, parent, emitter_id, name, kind, duration_us, span.failed,
+        peer, route, lane, encoded,
+    ))  # fmt: skip

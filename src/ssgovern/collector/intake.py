@@ -1,0 +1,192 @@
+"""The bounded queue between a collector's ports and its writer thread.
+
+A full queue refuses requests with a retryable error. As the queue fills, OTLP requests are refused
+first, to leave room for the SDK's reports, which hold the exact counts of calls.
+
+Under load, the intake waits for more requests and commits them together ("gathering"). Large
+commits need fewer disk writes, which helps a node that runs on the same machine.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor
+from contextlib import contextmanager, suppress
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.collector.ingest.batch import LossName
+from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
+from ssgovern.collector.writer import Stored, TelemetryWriter
+from ssgovern.errors import OverloadedError, SsGovernError
+
+_MAINTAIN_S = 2.0
+_LOADED_RECORDS = 1_000
+"""A commit with at least this many spans and log lines means that the collector is under load."""
+_REQUEST_WAIT_MS = 10
+"""A commit costs as much as dozens of small requests, so each of them delays the next by this."""
+_GROUP_REQUESTS_MAX = 2_048
+"""A longer queue is written in several commits, so that its first senders get their answers."""
+_SORTED_BYTES_MAX = 4 << 20
+_SILENCE_S = 0.06
+"""The collector stops gathering requests for a commit when none has arrived for this long."""
+_TIMER_S = 0.002
+"""A shorter wait may end at once."""
+_GATHER_PAUSE_S = 1.0
+"""Under load, the collector delays a commit to gather enough requests for one of DuckDB's row
+groups. If the requests stop arriving, it does not try gathering again for this long.
+"""
+
+
+class Intake:
+    """Queues incoming requests and hands them to the writer, which runs in the single thread of the
+    executor `thread`. Use this object only from the collector's event loop.
+    """
+
+    def __init__(
+        self, writer: TelemetryWriter, thread: Executor, wall_ms: Callable[[], int]
+    ) -> None:
+        self._writer = writer
+        self._thread = thread
+        self._wall_ms = wall_ms
+        self._queue: deque[tuple[TelemetryDelivery, asyncio.Future[Stored | SsGovernError]]] = (
+            deque()
+        )
+        self._arrived = asyncio.Event()
+        self._requests = 0
+        self._awaited = 0.0
+        """The number of queued requests at which `_arrived` is set."""
+        self._losses: Counter[LossName] = Counter()
+        self._gather_from_s = 0.0
+        self.queued_bytes = 0
+
+    @contextmanager
+    def room(self, signal: Signal) -> Iterator[Callable[[int], None]]:
+        """Hold a place for one request; yield a function that reserves bytes for its body.
+
+        Entering the block and calling the function both raise OverloadedError if the queue is full.
+        """
+        share = 1.0 if signal == "report" else 0.75
+        reserved_bytes = 0
+
+        def reserve(size_bytes: int) -> None:
+            nonlocal reserved_bytes
+            if (
+                self._requests > share * limits.TELEMETRY_REQUESTS_MAX
+                or self.queued_bytes + size_bytes > share * limits.TELEMETRY_QUEUE_BYTES_MAX
+            ):
+                self.refuse()
+                raise OverloadedError("the collector's queue is full: retry later")
+            self.queued_bytes += size_bytes
+            reserved_bytes += size_bytes
+
+        self._requests += 1
+        try:
+            reserve(0)
+            yield reserve
+        finally:
+            self._requests -= 1
+            self.queued_bytes -= reserved_bytes
+
+    async def store(self, delivery: TelemetryDelivery) -> Stored:
+        """Store a request; call this inside its `room` block. Raises if it was not stored."""
+        future: asyncio.Future[Stored | SsGovernError] = asyncio.get_running_loop().create_future()
+        entry = delivery, future
+        self._queue.append(entry)
+        if self._has_enough():
+            self._arrived.set()
+        try:
+            outcome = await future
+        except asyncio.CancelledError:
+            # The cancellation releases the bytes that were reserved for this request, so the
+            # request must not stay in the queue.
+            with suppress(ValueError):
+                self._queue.remove(entry)
+            raise
+        if isinstance(outcome, SsGovernError):
+            raise outcome
+        return outcome
+
+    def refuse(self) -> None:
+        """Count a request for which there was no room."""
+        self.lose(LossName("", "", "requests", "overload"))
+
+    def lose(self, name: LossName, count: int = 1) -> None:
+        """Count items that never reached the writer."""
+        if count:
+            self._losses[name] += count
+
+    async def run(self) -> None:
+        """Hand requests to the writer until cancelled."""
+        loop = asyncio.get_running_loop()
+        maintain_at_s = 0.0
+        while True:
+            began_s = loop.time()
+            if began_s >= maintain_at_s:
+                losses, self._losses = self._losses, Counter()
+                await loop.run_in_executor(self._thread, self._maintain, losses)
+                maintain_at_s = loop.time() + _MAINTAIN_S
+            if self._queue:
+                requests, records = await self._write_group()
+                await asyncio.sleep(began_s + limits.TELEMETRY_COMMIT_MS / 1000.0 - loop.time())
+                wait_ms = min(requests * _REQUEST_WAIT_MS, limits.TELEMETRY_GATHER_SMALL_MS)
+                if records >= _LOADED_RECORDS:
+                    wait_ms = max(wait_ms, limits.TELEMETRY_GATHER_MS)
+                if loop.time() >= self._gather_from_s:
+                    # Estimate how many requests fill a row group, assuming that the next requests
+                    # are as large as the last ones.
+                    wanted = limits.TELEMETRY_ROW_GROUP_ROWS * requests / max(records, 1)
+                    await self._gather(min(wanted, _GROUP_REQUESTS_MAX), began_s + wait_ms / 1000.0)
+            else:
+                self._arrived.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(maintain_at_s):
+                        await self._arrived.wait()
+
+    async def _gather(self, requests: float, due_s: float) -> None:
+        """Wait until the queue holds `requests` requests, or enough bytes for a commit.
+
+        Stop early at `due_s`, or if no request arrives for `_SILENCE_S`.
+        """
+        loop, self._awaited = asyncio.get_running_loop(), requests
+        while not self._has_enough() and (left_s := due_s - loop.time()) > _TIMER_S:
+            queued = len(self._queue)
+            self._arrived.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(left_s, _SILENCE_S)):
+                    await self._arrived.wait()
+            if len(self._queue) == queued and left_s >= _SILENCE_S:
+                # Either the load is low, or the senders wait for their answers before they send
+                # more, so stop gathering for a while.
+                self._gather_from_s = loop.time() + _GATHER_PAUSE_S
+                break
+        self._awaited = 0
+
+    def _has_enough(self) -> bool:
+        is_large = self.queued_bytes >= limits.TELEMETRY_BODY_BYTES_MAX
+        return is_large or len(self._queue) >= self._awaited
+
+    def _maintain(self, losses: Counter[LossName]) -> None:
+        self._writer.lose(losses)
+        self._writer.maintain(self._wall_ms() // 1000)
+
+    def _stored_records(self) -> int:
+        return self._writer.stored["spans"] + self._writer.stored["logs"]
+
+    async def _write_group(self) -> tuple[int, int]:
+        """Commit queued requests; return their number, and the number of their spans and logs."""
+        taken = [self._queue.popleft() for _ in range(min(len(self._queue), _GROUP_REQUESTS_MAX))]
+        records_before = self._stored_records()
+        if self.queued_bytes < _SORTED_BYTES_MAX:
+            # Small requests of one kind are decoded faster in a row, from the processor's caches.
+            taken.sort(key=lambda each: each[0].signal, reverse=True)
+        outcomes = await asyncio.get_running_loop().run_in_executor(
+            self._thread, self._writer.write, [each for each, _ in taken], self._wall_ms()
+        )
+        for (_, future), outcome in zip(taken, outcomes, strict=False):
+            if not future.done():
+                future.set_result(outcome)
+        left = [each for each in taken[len(outcomes) :] if not each[1].done()]
+        self._queue.extendleft(reversed(left))
+        return len(outcomes), self._stored_records() - records_before

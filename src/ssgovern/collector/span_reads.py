@@ -1,0 +1,124 @@
+"""Chooses the spans that one collector contributes to a trace, a call tree or slow statements."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from ssgovern.capabilities.telemetry import limits, queries
+from ssgovern.capabilities.telemetry.answers import SpanSummary
+from ssgovern.capabilities.telemetry.peers import WAITING
+from ssgovern.collector.ingest.conventions import CLIENT, CONSUMER, SERVER
+from ssgovern.collector.store.database import QueryScope
+from ssgovern.collector.store.records import (
+    RecordStore,
+    SpanChoice,
+    StoredSpan,
+    summary_of,
+    whole_span,
+)
+
+SLOWEST_CALLS = 1_000
+"""How many calls to a database are read for its slow statements."""
+TREE_SPANS_MAX = 20_000
+_REQUESTS_READ = 2_000
+_ARRIVAL_MS = 15_000
+"""The spans of a request have usually arrived this long after it."""
+_MARGIN_MS = 300_000
+_GENERATIONS_MAX = 10
+_SPAN: Final = 3
+_PARENT: Final = 4
+_KIND: Final = 7
+_STATEMENT_CHARS_MAX = 2_000
+_LITERAL = re.compile(r"'(?:[^'\\]|\\.|'')*+(?:'|$)|(?<![\w$])[0-9][\w.]*+")
+_LIST = re.compile(r"\?(?: ?, ?\?)++")
+
+
+def trace_spans(
+    store: RecordStore, scope: QueryScope, trace_id: str
+) -> tuple[list[StoredSpan], bool]:
+    """Return a trace's spans, the most important first, and whether some were left out.
+
+    Of a large trace, these are the failed spans and their ancestors, the longest, and the earliest.
+    """
+    most = limits.TELEMETRY_TRACE_SPANS_MAX
+    earliest = store.trace(scope, trace_id, most + 1)
+    if len(earliest) <= most:
+        return earliest, False
+    choice = SpanChoice(trace_ids=[trace_id])
+    chosen = last = store.choose_spans(scope, choice._replace(failed=True), most // 4)
+    for _ in range(_GENERATIONS_MAX):
+        parents = {each.row[_PARENT] for each in last} - {0, *(each.row[_SPAN] for each in chosen)}
+        if not parents:
+            break
+        last = store.choose_spans(scope, choice._replace(span_ids=list(parents)), most // 4)
+        chosen = chosen + last
+    chosen = chosen + store.choose_spans(scope, choice, most // 4) + earliest
+    return list({(each.row[_SPAN], each.row[_KIND]): each for each in chosen}.values())[:most], True
+
+
+def slowest_calls(
+    store: RecordStore, scope: QueryScope, query: queries.StatementsQuery
+) -> list[SpanSummary]:
+    """Return the slowest calls to a database, each named after its statement."""
+    choice = SpanChoice(service=query.caller, peer=query.service, kinds=[CLIENT])
+    found = []
+    for each in store.choose_spans(scope, choice, SLOWEST_CALLS):
+        span = whole_span(each)
+        text = span.attributes.get("db.query.text") or span.attributes.get("db.statement")
+        if text or query.service:
+            shape = shape_of(text) if text else span.name
+            found.append(summary_of(each).model_copy(update={"name": shape}))
+    return found
+
+
+def shape_of(statement: str) -> str:
+    """Replace the literals of a statement, so that its calls can be grouped."""
+    return _LIST.sub("?", _LITERAL.sub("?", " ".join(statement.split())))[:_STATEMENT_CHARS_MAX]
+
+
+def sampled_requests(
+    store: RecordStore, scope: QueryScope, query: queries.CallTreeQuery
+) -> list[SpanSummary]:
+    """Return the spans of a route's latest requests, without those kept for failing or being slow.
+
+    Such spans would distort the sums, and their traces are incomplete.
+    """
+    method, _, path = query.route.partition(" ")
+    choice = SpanChoice(
+        service=query.service,
+        kinds=[SERVER, CONSUMER],
+        routes=[query.route, path or query.route] if query.route else (),
+        is_newest_first=True,
+    )
+    found = store.choose_spans(scope, choice, _REQUESTS_READ)
+    if len(found) > query.limit:
+        # There are enough requests to prefer those whose other spans have arrived.
+        earlier = scope._replace(until_ms=found[0].row[0] // 1000 - _ARRIVAL_MS)
+        settled = store.choose_spans(earlier, choice, _REQUESTS_READ)
+        found = settled if len(settled) >= query.limit else found
+
+    def is_wanted(stored: StoredSpan) -> bool:
+        span = whole_span(stored)
+        texts = span.attributes
+        own_method = texts.get("http.request.method") or texts.get("http.method") or method
+        return (
+            texts.get("ssg.kept", "sampled") == "sampled"
+            and span.route != WAITING
+            and bool(query.service or not span.parent_id)
+            and (query.route in ("", span.route, span.name) or own_method == method)
+        )
+
+    return [summary_of(each) for each in found if is_wanted(each)]
+
+
+def spans_of_requests(
+    store: RecordStore, scope: QueryScope, query: queries.ChosenTracesQuery
+) -> list[SpanSummary]:
+    """Return the longest spans of the requests' traces."""
+    scope = scope._replace(
+        since_ms=scope.since_ms - _MARGIN_MS, until_ms=scope.until_ms + _MARGIN_MS
+    )
+    traces = sorted({each[:32] for each in query.requests.split(",")})
+    choice = SpanChoice(trace_ids=traces, is_whole=False)
+    return list(map(summary_of, store.choose_spans(scope, choice, TREE_SPANS_MAX)))

@@ -1,0 +1,177 @@
+"""Chooses, for each step of a series, the view (`CallView`) whose counts are used. Pure.
+
+A step's choice depends only on that step and its neighbours, so a later outage does not change the
+past. Neighbours matter because two views may place one call in adjacent steps.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from ssgovern.capabilities.telemetry.answers import CallView
+from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery
+from ssgovern.collector.histograms import (
+    CALLEES_FIRST,
+    CALLERS_FIRST,
+    NEARLY_ALL,
+    calls_in,
+    grouped,
+    one_view,
+)
+from ssgovern.collector.store.count_reads import PROXIES, SUMMED, CallTally
+
+_WINDOWS = ((0,), (-1, 0), (0, 1), (-1, 0, 1))
+_SPANS = CallView.CALLEE_SPANS
+_STEPWISE_CALLEES_MAX = 20
+_Counts = Mapping[tuple[int, int], int]
+"""Numbers of calls by view and step."""
+
+
+def summed_views(tallies: Sequence[CallTally]) -> dict[str, tuple[int, int]]:
+    """Choose views for a whole range, so that stores can add up many callees; see `QueryFocus`.
+
+    The callees with the most failures are left out. Their views are chosen step by step, because
+    a callee that is down reports nothing.
+    """
+
+    def view_of(some: Sequence[CallTally], *, failed: bool) -> int:
+        alike = [each for each in some if bool(each.errors) is failed]
+        return one_view(alike or some, CALLEES_FIRST)[0].view
+
+    callees = grouped(tallies, lambda each: each.callee)
+    ordered = sorted(callees, key=lambda name: (-sum(e.errors for e in callees[name]), name))
+    return {
+        name: (view_of(callees[name], failed=False), view_of(callees[name], failed=True))
+        for name in ordered[_STEPWISE_CALLEES_MAX:]
+    }
+
+
+def counted_once(
+    tallies: Sequence[CallTally], step_s: int, query: CallsQuery[Any]
+) -> Iterator[CallTally]:
+    """Yield the tallies that count each call once."""
+    is_by_instance = isinstance(query, EdgeQuery) and query.is_by_instance
+    is_by_caller = isinstance(query, EdgeQuery) and bool(query.caller)
+    order = CALLERS_FIRST if is_by_instance or is_by_caller else CALLEES_FIRST
+    is_by_version = is_by_instance or query.counts_retried
+    summed = query.focus.views
+    for callee, some in grouped(tallies, lambda each: each.callee).items():
+        if callee in summed:
+            # An older collector has not added these up.
+            yield from (each for each in some if each.view == summed[callee][bool(each.errors)])
+        elif callee == SUMMED or len({each.view for each in some}) == 1:
+            yield from some
+        else:
+            yield from _of_one_callee(some, step_s, query, order, is_by_version=is_by_version)
+
+
+def _of_one_callee(
+    tallies: Sequence[CallTally],
+    step_s: int,
+    query: CallsQuery[Any],
+    order: Sequence[CallView],
+    *,
+    is_by_version: bool,
+) -> Iterator[CallTally]:
+    views = [view for view in order if any(each.view == view for each in tallies)]
+    calls, good, bad = (Counter[tuple[int, int]]() for _ in range(3))
+    for each in tallies:
+        key, count = (each.view, each.time_s // step_s), sum(each.counts)
+        calls[key] += count
+        good[key] += count - each.errors
+        bad[key] += each.errors
+    for step, some in grouped(tallies, lambda each: each.time_s // step_s).items():
+        of_good = of_bad = _complete(calls, step, views)
+        if not calls[of_bad, step]:
+            # The callee may have been down, so that only another view has the failures.
+            of_bad = one_view(some, order)[0].view
+        # An older collector mixes failed and good calls in one tally, which cannot be split.
+        is_split = all(each.errors in (0, sum(each.counts)) for each in some)
+        if is_split and order is CALLEES_FIRST:
+            # Failures that only callers see must not replace the callee's own latencies.
+            of_good = _complete(good, step, views)
+        if is_split and is_by_version and CallView.CALLER in views:
+            # A crashed canary reports nothing, and has too few calls to decide the view.
+            of_bad = _complete(bad, step, (of_bad, CallView.CALLER))
+        chosen = [each for each in some if each.view == (of_bad if each.errors else of_good)]
+        if is_split and any(each.caller == PROXIES for each in chosen):
+            chosen = list(_with_own_durations(chosen, some))
+        if not is_split or _complete(bad, step, (of_bad, _SPANS)) == of_bad:
+            yield from chosen
+        elif not is_by_version and _complete(calls, step, (_SPANS, of_good)) == _SPANS:
+            yield from (each for each in some if each.view == _SPANS)
+        else:
+            by_group = getattr(query, "by", "") == "version"
+            yield from _with_failed_spans(chosen, some, by_group=by_group)
+
+
+def _with_own_durations(
+    chosen: Sequence[CallTally], every: Sequence[CallTally]
+) -> Iterator[CallTally]:
+    """Keep the callers' numbers of calls, but use the durations that each instance measured.
+
+    Envoy has no durations by instance, so a proxy reports the same ones for all instances.
+    """
+
+    def kind_of(tally: CallTally) -> tuple[str, str, bool]:
+        return tally.group, tally.version, bool(tally.errors)
+
+    served = grouped((each for each in every if not CallView(each.view).is_callers), kind_of)
+    for kind, some in grouped(chosen, kind_of).items():
+        own = one_view(served[kind], CALLEES_FIRST) if kind in served else []
+        # An instance does not see refused connections, so its few failures cannot stand for them.
+        if own and (not own[0].errors or 2 * calls_in(own) >= calls_in(some)):
+            yield from (each._replace(view=some[0].view) for each in _thinned(own, calls_in(some)))
+        else:
+            yield from some
+
+
+def _with_failed_spans(
+    chosen: Sequence[CallTally], every: Sequence[CallTally], *, by_group: bool
+) -> Iterator[CallTally]:
+    """Replace good calls by the failures that only the callee's spans show, as with status 200."""
+
+    def version_of(tally: CallTally) -> str:
+        return tally.group if by_group else tally.version
+
+    spans = grouped((each for each in every if each.view == _SPANS and each.errors), version_of)
+    others = grouped(chosen, version_of)
+    for version in others | spans:
+        some, failed_spans = others.get(version, []), spans.get(version, [])
+        good, bad = ([each for each in some if bool(each.errors) is kind] for kind in (False, True))
+        hidden = max(0, calls_in(failed_spans) - calls_in(bad))
+        # The good calls that spans have counted include no failed ones.
+        doubled = hidden if any(each.view != _SPANS for each in good) else 0
+        yield from (
+            *bad,
+            *_thinned(failed_spans, hidden),
+            *_thinned(good, calls_in(good) - doubled),
+        )
+
+
+def _thinned(tallies: Sequence[CallTally], calls: int) -> Iterator[CallTally]:
+    """Scale tallies to a number of calls."""
+    whole, reached = calls_in(tallies), 0
+    for tally in tallies if calls > 0 else ():
+        cells: dict[int, int] = {}
+        for cell, count in zip(tally.cells, tally.counts, strict=True):
+            if part := (reached + count) * calls // whole - reached * calls // whole:
+                cells[cell] = part
+            reached += count
+        if cells:
+            errors = sum(cells.values()) if tally.errors else 0
+            yield tally._replace(errors=errors, cells=[*cells], counts=[*cells.values()])
+
+
+def _complete(counts: _Counts, step: int, views: Sequence[int]) -> int:
+    """Return the first view that has nearly all calls of a step, alone or with its neighbours."""
+    best = len(views)
+    for window in _WINDOWS:
+        sums = [sum(counts[view, step + offset] for offset in window) for view in views]
+        enough = NEARLY_ALL * max(sums)
+        best = min(best, next(index for index, each in enumerate(sums) if each >= enough))
+        if not best:
+            break
+    return views[best]

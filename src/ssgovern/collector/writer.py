@@ -1,0 +1,266 @@
+"""Writes incoming telemetry requests to the collector's stores, several requests at a time.
+
+Their spans, logs and applications' metrics are stored first, then their counts and receipts. A
+receipt identifies a request, so that the request is recognised if it is sent again.
+
+Invariants: a request succeeds only once its counts are durable; a repeated request changes nothing.
+Spans, logs and metrics that cannot be stored are counted as lost and do not fail the request, so
+that its counts are still stored. All methods block and run in one thread.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector.forwarding import ForwardedRequest, OtlpForwarder
+from ssgovern.collector.ingest.addresses import AddressBook
+from ssgovern.collector.ingest.batch import LossName, TelemetryBatch
+from ssgovern.collector.ingest.deliveries import (
+    TelemetryDelivery,
+    plain_body,
+    read_delivery,
+)
+from ssgovern.collector.ingest.logs import ArrivalOrder
+from ssgovern.collector.store.counts import CountStore
+from ssgovern.collector.store.levels import DAY_S, HOUR_S
+from ssgovern.collector.store.metrics import MetricStore
+from ssgovern.collector.store.records import RecordStore
+from ssgovern.collector.totals import RunningTotals
+from ssgovern.errors import DiskFullError, PermissionDeniedError, SsGovernError, UnavailableError
+
+log = logging.getLogger("ssgovern.telemetry")
+
+_GROUP_ROWS_MAX = 50_000
+_REMEDIES = {
+    "cardinality": "calls or samples have too many series: send fewer, or raise telemetry.series",
+    "collector-limit": "metrics have too many series: raise telemetry.metrics_series",
+}
+"""The losses that a limit of the whole collector causes."""
+
+
+class Stored(NamedTuple):
+    """The outcome of a request that was stored, now or earlier, and so needs no retry."""
+
+    is_repeat: bool
+    dropped: Mapping[str, int]
+    """The number of items that were not kept, by reason."""
+
+
+_REPEAT = Stored(is_repeat=True, dropped={})
+
+
+class TelemetryWriter:
+    """The only writer of a collector's stores."""
+
+    def __init__(
+        self,
+        counts: CountStore,
+        records: RecordStore,
+        settings: TelemetrySettings,
+        free_bytes: Callable[[], int],
+        forwarder: OtlpForwarder | None = None,
+    ) -> None:
+        self.counts, self.records = counts, records
+        self.metrics = MetricStore(counts.directory, settings)
+        self.totals = RunningTotals()
+        self._forwarder = forwarder
+        self._settings = settings
+        self._free_bytes = free_bytes
+        self.book = AddressBook()
+        self._arrivals = ArrivalOrder()
+        self._unwritten: Counter[LossName] = Counter()
+        """Losses that have not been stored yet: requests that were refused, and items that could
+        not be forwarded.
+        """
+        self._problems = {"counts": "", "spans and logs": "", "metrics": ""}
+        self.stored = dict.fromkeys(("calls", "spans", "logs", "samples", "metrics"), 0)
+        self.disk_bytes = 0
+        self._maintained_s = 0
+        self._dropped_s: dict[str, int] = {}
+        """When each of `_REMEDIES` last applied. It is replaced whole, for other threads."""
+
+    @property
+    def is_dropping_series(self) -> bool:
+        """Whether a limit has lately dropped series, which pages and alarms then lack."""
+        return bool(self._dropped_s)
+
+    @property
+    def problem(self) -> str:
+        """The current problem with storing or forwarding; empty if there is none."""
+        problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
+        problems["limits"] = "; ".join(_REMEDIES[each] for each in self._dropped_s)
+        return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
+
+    def note_refused(self, why: str, count: int = 1) -> None:
+        """Count requests that were refused."""
+        if count:
+            self.lose({LossName("", "", "requests", why): count})
+
+    def lose(self, losses: Mapping[LossName, int]) -> None:
+        """Count losses that belong to no stored request."""
+        self._unwritten.update(losses)
+        self.totals.lose(losses)
+
+    def write(
+        self, deliveries: Sequence[TelemetryDelivery], now_ms: int
+    ) -> list[Stored | SsGovernError]:
+        """Store requests from the front of `deliveries`, as many as fit into one commit.
+
+        Return the outcome of each request that was taken.
+        """
+        decoded: list[TelemetryBatch | SsGovernError] = []
+        onward: dict[int, list[ForwardedRequest]] = {}
+        size_bytes = rows = 0
+        for delivery in deliveries:
+            if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
+                break
+            try:
+                body = plain_body(delivery)
+                size_bytes += len(body)
+                body, batch = read_delivery(delivery, body, self.book, now_ms)
+                decoded.append(batch)
+                rows += batch.items
+                if self._forwarder is not None:
+                    onward[id(batch)] = self._forwarder.requests_of(delivery, body, batch)
+            except SsGovernError as error:
+                is_denied = isinstance(error, PermissionDeniedError)
+                self.note_refused("denied" if is_denied else "invalid")
+                decoded.append(error.with_traceback(None))
+        batches = [each for each in decoded if isinstance(each, TelemetryBatch)]
+        try:
+            new = self._commit(batches, now_ms // 1000)
+        except SsGovernError as error:
+            self._note("counts", error.message)
+            self.note_refused("unstored", len(batches))
+            refusal = UnavailableError(f"the collector cannot store data now: {error.message}")
+            return [each if isinstance(each, SsGovernError) else refusal for each in decoded]
+        if self._forwarder is not None:
+            self._forwarder.offer([request for each in new for request in onward[id(each)]])
+        outcomes = {id(each): Stored(is_repeat=False, dropped=each.dropped) for each in new}
+        return [
+            each if isinstance(each, SsGovernError) else outcomes.get(id(each), _REPEAT)
+            for each in decoded
+        ]
+
+    def _commit(self, batches: Sequence[TelemetryBatch], now_s: int) -> list[TelemetryBatch]:
+        """Store the batches that are not duplicates, and return them."""
+        new: list[TelemetryBatch] = []
+        receipts = set[tuple[bytes, int]]()
+        self.counts.open()
+        for batch in batches:
+            if batch.receipt is not None:
+                if batch.receipt in receipts or self.counts.has_stored(batch.receipt):
+                    continue
+                receipts.add(batch.receipt)
+            new.append(batch)
+        if not new:
+            return new
+        # Counts are small and are the most important data, so they are still stored until the free
+        # disk space falls to half of the configured minimum.
+        self._check_space(self._settings.free_bytes // 2)
+        self._write_records(new, now_s)
+        self._write_metrics(new)
+        self._write_counts(new, now_s)
+        self.totals.add(new, now_s)
+        reasons = {name.why for batch in new for name in batch.losses} & _REMEDIES.keys()
+        if not self._settings.metrics_series:
+            reasons.discard("collector-limit")
+        self._dropped_s = self._dropped_s | dict.fromkeys(sorted(reasons), now_s)
+        self.stored["calls"] += sum(sum(e.values()) for each in new for e in each.calls.values())
+        self.stored["spans"] += sum(len(each.spans) for each in new)
+        self.stored["logs"] += sum(len(each.logs) for each in new)
+        self.stored["samples"] += sum(len(each.samples) for each in new)
+        return new
+
+    def _write_counts(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        self.counts.write(batches, self._unwritten, self.book.learned, now_s)
+        self._unwritten.clear()
+        self.book.learned.clear()
+        self._note("counts", "")
+
+    def _write_records(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        if not any(batch.spans or batch.logs for batch in batches):
+            return
+        try:
+            self._check_space(self._settings.free_bytes)
+            for batch in (each for each in batches if each.simultaneous):
+                self._arrivals.apply(batch)
+            self.records.write(batches, now_s)
+        except SsGovernError as error:
+            self._note("spans and logs", error.message)
+            for batch in batches:
+                batch.drop_records("storage")
+        else:
+            self._note("spans and logs", "")
+
+    def _write_metrics(self, batches: Sequence[TelemetryBatch]) -> None:
+        if not any(batch.metrics for batch in batches):
+            return
+        try:
+            self._check_space(self._settings.free_bytes)
+            self.stored["metrics"] += self.metrics.write(batches)
+        except SsGovernError as error:
+            self._note("metrics", error.message)
+            for batch in batches:
+                for each in (each.series for each in batch.metrics if each.series.name):
+                    batch.losses[LossName(*each[:2], ANY_METRIC, "storage")] += 1
+        else:
+            self._note("metrics", "")
+
+    def _check_space(self, reserve_bytes: int) -> None:
+        if self._free_bytes() < reserve_bytes:
+            raise DiskFullError(
+                f"less than {reserve_bytes >> 20} MiB of the disk are free: free some, or lower "
+                "telemetry.disk_bytes or telemetry.free_bytes"
+            )
+
+    def _note(self, what: str, problem: str) -> None:
+        if problem and not self._problems[what]:
+            log.error("%s are not stored: %s", what, problem)
+        elif self._problems[what] and not problem:
+            log.info("%s are stored again", what)
+        self._problems[what] = problem
+
+    def maintain(self, now_s: int) -> None:
+        """Reopen closed stores, apply retention, roll up, and store the number of refusals."""
+        settings = self._settings
+        self._maintained_s = now_s
+        since_s = now_s - limits.TELEMETRY_DROPPING_S
+        self._dropped_s = {why: at_s for why, at_s in self._dropped_s.items() if at_s > since_s}
+        self.totals.expire(now_s)
+        if self._forwarder is not None:
+            self.lose(self._forwarder.take_losses())
+        counts_bytes = self.counts.disk_bytes
+        records_bytes_max = settings.disk_bytes - min(counts_bytes, settings.disk_bytes // 2)
+        try:
+            self.records.maintain(now_s, settings.records_hours * HOUR_S, records_bytes_max)
+        except SsGovernError as error:
+            self._note("spans and logs", error.message)
+        try:
+            self.counts.maintain(now_s, settings.counts_days * DAY_S, settings.disk_bytes // 3)
+            if self._unwritten:
+                self._check_space(settings.free_bytes // 2)
+                self._write_counts((), now_s)
+        except SsGovernError as error:
+            self._note("counts", error.message)
+        try:
+            self.metrics.maintain(now_s)
+        except SsGovernError as error:
+            self._note("metrics", error.message)
+        self.disk_bytes = counts_bytes + self.records.disk_bytes + self.metrics.disk_bytes
+
+    def close(self) -> None:
+        """Stop forwarding, record how many items were not forwarded, and close the stores."""
+        if self._forwarder is not None:
+            self._forwarder.close()
+            if self._maintained_s:
+                self.maintain(self._maintained_s)
+        self.counts.database.close()
+        self.metrics.database.close()
+        self.records.close()
