@@ -53,6 +53,16 @@ MOVED = {
     "capabilities.telemetry.ingest": "collector.ingest",
     "capabilities.telemetry.skywalking": "collector.skywalking",
     "capabilities.telemetry.store": "collector.store",
+    "capabilities.telemetry.alarms.app_metrics": "collector.alarms.app_metrics",
+    "capabilities.telemetry.alarms.evaluator": "collector.alarms.evaluator",
+    "capabilities.telemetry.alarms.held_samples": "collector.alarms.held_samples",
+    "capabilities.telemetry.alarms.holding": "collector.alarms.holding",
+    "capabilities.telemetry.alarms.measuring": "collector.alarms.measuring",
+    "capabilities.telemetry.alarms.noticing": "collector.alarms.noticing",
+    "capabilities.telemetry.alarms.parts": "collector.alarms.parts",
+    "capabilities.telemetry.alarms.running": "collector.alarms.running",
+    "capabilities.telemetry.alarms.watching": "collector.alarms.watching",
+    "capabilities.telemetry.alarms.cluster": "collector.alarms.cluster_adapter",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

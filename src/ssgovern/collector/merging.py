@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import answers, queries
-from ssgovern.capabilities.telemetry.alarms.parts import PartsQuery
 from ssgovern.collector import call_answers, log_answers, span_answers
+from ssgovern.collector.alarms.parts import PartsQuery
 from ssgovern.collector.histograms import grouped
 from ssgovern.collector.metric_figures import metric_fields
 from ssgovern.collector.partials import PartialAnswer

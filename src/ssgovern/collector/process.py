@@ -14,10 +14,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms.running import CollectorAlarms
 from ssgovern.capabilities.telemetry.answers import CollectorState
 from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector.alarms.running import CollectorAlarms
 from ssgovern.collector.federation import Federation
 from ssgovern.collector.forwarding import OtlpForwarder
 from ssgovern.collector.grpc_port import OtlpGrpcPort

@@ -14,13 +14,13 @@ from support.telemetry import NOW_MS, Stores, calls, report
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
-from ssgovern.capabilities.telemetry.alarms import watching
-from ssgovern.capabilities.telemetry.alarms.held_samples import HeldSamples
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
-from ssgovern.capabilities.telemetry.alarms.measuring import measure
 from ssgovern.capabilities.telemetry.changes.bodies import ChangeScope
 from ssgovern.capabilities.telemetry.changes.instances import from_calls
 from ssgovern.capabilities.telemetry.history import short_history
+from ssgovern.collector.alarms import watching
+from ssgovern.collector.alarms.held_samples import HeldSamples
+from ssgovern.collector.alarms.measuring import measure
 from ssgovern.collector.ingest.deliveries import TelemetryDelivery
 from ssgovern.collector.merging import follow_up, merged
 

@@ -12,10 +12,10 @@ from support.web import Site
 
 from ssgovern import limits
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.telemetry.alarms import watching
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
-from ssgovern.capabilities.telemetry.alarms.measuring import measure
 from ssgovern.capabilities.telemetry.alarms.native import documents_page
+from ssgovern.collector.alarms import watching
+from ssgovern.collector.alarms.measuring import measure
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.values import ServiceSummary

@@ -15,7 +15,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 from ssgovern.capabilities.telemetry.alarms.open_findings import KIND
 from ssgovern.capabilities.telemetry.alarms.outbox import is_unsent
 from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
-from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
+from ssgovern.collector.alarms.watching import AlarmRules
 
 _BY_DEFAULT = ("rollouts",)
 

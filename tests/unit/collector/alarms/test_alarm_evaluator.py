@@ -17,7 +17,6 @@ from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import machine, outbox, readings, surveying
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
-from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator, Measurements
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
@@ -33,8 +32,9 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, ReceiverList
-from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch
 from ssgovern.capabilities.telemetry.answers import CallFigures
+from ssgovern.collector.alarms.evaluator import AlarmEvaluator, Measurements
+from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch
 from ssgovern.errors import (
     OutcomeUnknownError,
     RevisionConflictError,

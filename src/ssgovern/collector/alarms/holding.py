@@ -17,7 +17,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     SwitchHold,
     WatchedRule,
 )
-from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch
+from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch
 
 
 def _alarm_of(switch: PlacedSwitch, rules: AlarmRules) -> tuple[str, str] | None:

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import holding, noticing, outbox, watching
+from ssgovern.capabilities.telemetry.alarms import outbox
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
@@ -35,7 +35,8 @@ from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.alarms.receiver_types import TYPES
 from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
-from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
+from ssgovern.collector.alarms import holding, noticing, watching
+from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.configuration import limits as config_limits

@@ -13,12 +13,12 @@ from support.otlp_metrics import counter, export, gauge, histogram, point
 from support.telemetry import NOW_MS, Stores, calls, report
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.telemetry.alarms import watching
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger, decode, encode
-from ssgovern.capabilities.telemetry.alarms.measuring import measure
 from ssgovern.capabilities.telemetry.alarms.wording import reading_text
 from ssgovern.capabilities.telemetry.answers import MissingCollector
+from ssgovern.collector.alarms import watching
+from ssgovern.collector.alarms.measuring import measure
 from ssgovern.errors import InvalidArgumentError
 
 START_MS, END_MS = NOW_MS - 300_000, NOW_MS + 40_000

@@ -10,10 +10,10 @@ from pydantic import ValidationError
 
 from ssgovern.capabilities.telemetry.alarms import added_receivers
 from ssgovern.capabilities.telemetry.alarms.bodies import ReceiverChange, ReceiverTest
-from ssgovern.capabilities.telemetry.alarms.cluster import RealAlarmCluster
-from ssgovern.capabilities.telemetry.alarms.evaluator import AlarmEvaluator
 from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector.alarms.cluster_adapter import RealAlarmCluster
+from ssgovern.collector.alarms.evaluator import AlarmEvaluator
 from ssgovern.collector.federation import Federation
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.errors import InvalidArgumentError, SsGovernError

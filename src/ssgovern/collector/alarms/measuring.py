@@ -9,15 +9,15 @@ from typing import Any, TypeVar
 
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms import readings
-from ssgovern.capabilities.telemetry.alarms.app_metrics import AppMetricReader, AskCollectors
-from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
-from ssgovern.capabilities.telemetry.alarms.held_samples import HeldSamples, sender_of
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.alarms.parts import CallParts, PartsQuery
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Subject
-from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules
 from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
+from ssgovern.collector.alarms.app_metrics import AppMetricReader, AskCollectors
+from ssgovern.collector.alarms.evaluator import Measurements
+from ssgovern.collector.alarms.held_samples import HeldSamples, sender_of
+from ssgovern.collector.alarms.parts import CallParts, PartsQuery
+from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.collector.histograms import grouped
 from ssgovern.collector.ingest.batch import OTHER
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError

@@ -16,7 +16,6 @@ from typing import Any, Protocol, TypeVar
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.alarms.parts import CallParts, PartsQuery
 from ssgovern.capabilities.telemetry.alarms.readings import (
     AlarmReading,
     Subject,
@@ -25,6 +24,7 @@ from ssgovern.capabilities.telemetry.alarms.readings import (
 )
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC, AppMetricList, MetricFigures
+from ssgovern.collector.alarms.parts import CallParts, PartsQuery
 from ssgovern.sdk.rules.language.model import AlarmCondition
 
 A = TypeVar("A", bound=TelemetryAnswer)

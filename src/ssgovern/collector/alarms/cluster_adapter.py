@@ -7,9 +7,6 @@ from collections.abc import Callable, Sequence
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.sites.status import link_ages_s
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
-from ssgovern.capabilities.telemetry.alarms.app_metrics import AskCollectors
-from ssgovern.capabilities.telemetry.alarms.evaluator import Measurements
-from ssgovern.capabilities.telemetry.alarms.held_samples import HeldSamples
 from ssgovern.capabilities.telemetry.alarms.items import read_item, read_record, write_item
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmRecord,
@@ -19,8 +16,11 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     StoredSilences,
     SwitchHold,
 )
-from ssgovern.capabilities.telemetry.alarms.measuring import measure
-from ssgovern.capabilities.telemetry.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
+from ssgovern.collector.alarms.app_metrics import AskCollectors
+from ssgovern.collector.alarms.evaluator import Measurements
+from ssgovern.collector.alarms.held_samples import HeldSamples
+from ssgovern.collector.alarms.measuring import measure
+from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
 from ssgovern.errors import NotFoundError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.capability import in_namespace

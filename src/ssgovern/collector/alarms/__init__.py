@@ -1,0 +1,1 @@
+"""Evaluates the rules of kind `alarm`, sends messages and sets switches; start at `evaluator`."""
