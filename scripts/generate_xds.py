@@ -17,7 +17,7 @@ from typing import Any
 from google.protobuf import descriptor_pb2
 
 SOURCE = "xds-protos==1.85.0"
-TARGET = Path(__file__).resolve().parent.parent / "src/ssgovern/capabilities/proxy/xds"
+TARGET = Path(__file__).resolve().parent.parent / "src/ssgovern/gateway/xds"
 ROOTS = (
     "envoy.service.discovery.v3.discovery",
     "envoy.service.ratelimit.v3.rls",

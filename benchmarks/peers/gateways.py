@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+from ssgovern.gateway.envoy.binary import find_envoy
 
 KEY = "ssk_0123456789abcdefghijklmnopqrstuv"
 RATE = 1_000_000

@@ -63,6 +63,7 @@ MOVED = {
     "capabilities.telemetry.alarms.running": "collector.alarms.running",
     "capabilities.telemetry.alarms.watching": "collector.alarms.watching",
     "capabilities.telemetry.alarms.cluster": "collector.alarms.cluster_adapter",
+    "capabilities.proxy": "gateway",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -15,7 +15,7 @@ from install_telemetry import TOOLS, is_installed
 from pages import ROOT
 from support.tutorials import Reader
 
-from ssgovern.capabilities.proxy.envoy.directory import try_lock
+from ssgovern.gateway.envoy.directory import try_lock
 
 _TRACE_ID = "[0-9a-f]{32}"
 _NEWEST_TRACE = f"$(ss-govern telemetry traces --limit 1 2> /dev/null | grep -oE '{_TRACE_ID}')"

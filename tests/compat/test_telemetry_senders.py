@@ -19,7 +19,7 @@ from support.ports import free_port
 from support.telemetry import Watched
 from support.waiting import wait_until
 
-from ssgovern.capabilities.proxy.envoy.binary import find_envoy
+from ssgovern.gateway.envoy.binary import find_envoy
 
 pytestmark = pytest.mark.skipif(
     not all(map(is_installed, ("node", "go", "java"))), reason="a sender is not installed"

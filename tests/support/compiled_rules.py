@@ -9,8 +9,8 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from ssgovern.capabilities.proxy.compiling.compiler import TABLE, RuleCompiler
-from ssgovern.capabilities.proxy.compiling.model import CompiledService, ProxyIdentity
+from ssgovern.gateway.compiling.compiler import TABLE, RuleCompiler
+from ssgovern.gateway.compiling.model import CompiledService, ProxyIdentity
 from ssgovern.model import Instance
 from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
 from ssgovern.sdk.rules.language.parsing import parse_document

@@ -13,18 +13,18 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from ssgovern.capabilities.proxy.body_lengths import body_length_handler
-from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
-from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
-from ssgovern.capabilities.proxy.entries.credentials import Credentials, CredentialWatcher
-from ssgovern.capabilities.proxy.entries.gateway import (
+from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.source import split_documents
+from ssgovern.capabilities.rules.store import rules_for
+from ssgovern.gateway.body_lengths import body_length_handler
+from ssgovern.gateway.compiling.compiler import RuleCompiler
+from ssgovern.gateway.compiling.model import ProxyIdentity
+from ssgovern.gateway.entries.credentials import Credentials, CredentialWatcher
+from ssgovern.gateway.entries.gateway import (
     GatewayOptions,
     compile_gateway,
     services_named,
 )
-from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.checking.source import split_documents
-from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.model import Instance
 from ssgovern.sdk.rules.language.model import RuleDocument
 from support.envoys import Served, running_envoy

@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 
 import grpc
 
-from ssgovern.capabilities.proxy.envoy.binary import find_envoy
-from ssgovern.capabilities.proxy.envoy.directory import AgentDirectory
-from ssgovern.capabilities.proxy.envoy.supervisor import EnvoySupervisor
-from ssgovern.capabilities.proxy.xds.resources import ADS, Json, ResourceKey, Resources, keyed
-from ssgovern.capabilities.proxy.xds.server import AdsServer
+from ssgovern.gateway.envoy.binary import find_envoy
+from ssgovern.gateway.envoy.directory import AgentDirectory
+from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
+from ssgovern.gateway.xds.resources import ADS, Json, ResourceKey, Resources, keyed
+from ssgovern.gateway.xds.server import AdsServer
 
 T = TypeVar("T")
 EXTENSIONS = "type.googleapis.com/envoy.extensions."

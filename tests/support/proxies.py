@@ -14,7 +14,7 @@ from pathlib import Path
 
 import httpx
 
-from ssgovern.capabilities.proxy.envoy.directory import try_lock
+from ssgovern.gateway.envoy.directory import try_lock
 from support.forked import ForkedCommand, run_forked
 from support.processes import NodeProcess
 from support.waiting import wait_until

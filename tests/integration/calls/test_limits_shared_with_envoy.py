@@ -14,8 +14,8 @@ from support.envoys import running_envoy
 from support.processes import NodeProcess
 
 import ssgovern
-from ssgovern.capabilities.proxy.limiting import SharedLimitService
 from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.gateway.limiting import SharedLimitService
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls import shared_limits
 from ssgovern.sdk.rules import limits
@@ -47,7 +47,7 @@ def test_envoy_and_the_sdk_count_together(
     """Each key has one counter for both; without the agent, `alone` decides."""
     for name in ("_ASK_S", "_SILENT_S", "_REQUEST_S"):
         monkeypatch.setattr(shared_limits, name, 30.0)
-    monkeypatch.setattr("ssgovern.capabilities.proxy.compiling.limits.AGENT_PATIENCE_S", 30.0)
+    monkeypatch.setattr("ssgovern.gateway.compiling.limits.AGENT_PATIENCE_S", 30.0)
     text = """{kind: limit, service: orders, rules: [
         {at: caller, shared: true, rate: 4/h, match: {path: /all}},
         {at: caller, shared: true, rate: 2/h, match: {path: /each}, by: ["header:user", "query:q"]},

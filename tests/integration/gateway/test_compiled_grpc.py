@@ -25,8 +25,8 @@ from support.compiled_rules import (
 from support.envoys import Served, serving_grpc
 from support.waiting import wait_until
 
-from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler, grpc_listener
-from ssgovern.capabilities.proxy.envoy.bootstrap import grpc_bootstrap
+from ssgovern.gateway.compiling.compiler import RuleCompiler, grpc_listener
+from ssgovern.gateway.envoy.bootstrap import grpc_bootstrap
 from ssgovern.model import Instance
 from ssgovern.sdk.hooks.rpc.statuses import code_of
 from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet

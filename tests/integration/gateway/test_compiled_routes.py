@@ -31,8 +31,8 @@ from support.compiled_rules import (
 from support.envoys import plain_listener, running_envoy
 from support.waiting import wait_until
 
-from ssgovern.capabilities.proxy.compiling.clusters import RETRIES_AT_ONCE_MIN
-from ssgovern.capabilities.proxy.compiling.conditions import PATH_HEADER, route_matches
+from ssgovern.gateway.compiling.clusters import RETRIES_AT_ONCE_MIN
+from ssgovern.gateway.compiling.conditions import PATH_HEADER, route_matches
 from ssgovern.sdk.calls.context import read_caller, read_labels, split_baggage
 from ssgovern.sdk.rules.language.matching import sticky_point
 from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet

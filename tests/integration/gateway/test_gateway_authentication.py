@@ -17,12 +17,12 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from support.entry_gateway import HEAD, Gateway, Reply, documents_of, running_gateway, watch
 from support.waiting import wait_until
 
-from ssgovern.capabilities.proxy.entries.credentials import Credentials, CredentialWatcher
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.gateway.entries.credentials import Credentials, CredentialWatcher
 from ssgovern.sdk.rules.language.parsing import read_canonical
 
 SIGNER, SECRET = Ed25519PrivateKey.generate(), b"0123456789abcdef" * 2

@@ -9,7 +9,7 @@ import pytest
 from support.entry_gateway import HEAD, Gateway, running_gateway
 from support.waiting import wait_until
 
-from ssgovern.capabilities.proxy.entries import direct
+from ssgovern.gateway.entries import direct
 
 SCRIPTED = {"baggage": "ssg.lane=forged"}
 """Only the script handles a request with this header, which it removes."""

@@ -18,9 +18,9 @@ from support.entry_gateway import HEAD, Gateway, running_gateway
 from support.ports import free_port
 from support.waiting import wait_until
 
-from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
-from ssgovern.capabilities.proxy.entries.error_pages import PAGE_BYTES_MAX, read_error_pages
 from ssgovern.errors import ConfigError
+from ssgovern.gateway.entries.credentials import CredentialWatcher
+from ssgovern.gateway.entries.error_pages import PAGE_BYTES_MAX, read_error_pages
 
 _LONG, _DATE = "public, max-age=2419200, x=\\'%a)%", "Thu, 31 Dec 2037 23:55:55 GMT"
 _BROWSER = {"accept": "text/html,*/*;q=0.8"}

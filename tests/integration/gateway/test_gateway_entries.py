@@ -20,11 +20,11 @@ from support.ports import free_port
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
-from ssgovern.capabilities.proxy.entries.credentials import CredentialWatcher
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.explaining_entries import explain_entry
 from ssgovern.capabilities.rules.store import rules_for
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.gateway.entries.credentials import CredentialWatcher
 from ssgovern.model import Instance
 from ssgovern.sdk.rules.language.entries import forwarded_path
 from ssgovern.server.node.tls.certificates import issue

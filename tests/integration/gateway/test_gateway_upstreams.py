@@ -21,8 +21,8 @@ from support.proxies import get, running_site
 from support.waiting import wait_until
 
 import ssgovern.blocking
-from ssgovern.capabilities.proxy.agent.hosts import HostNames
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.gateway.agent.hosts import HostNames
 from ssgovern.model import Instance
 from ssgovern.server.node.tls.certificates import write_pem
 

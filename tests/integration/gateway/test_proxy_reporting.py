@@ -26,7 +26,7 @@ from support.telemetry import Watched
 from support.waiting import wait_until
 
 import ssgovern.blocking
-from ssgovern.capabilities.proxy.reporting import reporter
+from ssgovern.gateway.reporting import reporter
 
 _TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 _ENTRIES = """

@@ -14,13 +14,13 @@ from support.waiting import wait_until
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.capabilities.proxy.agent.hosts import HostNames
-from ssgovern.capabilities.proxy.agent.source import AgentContext
-from ssgovern.capabilities.proxy.agent.steering import Composition, Steering
-from ssgovern.capabilities.proxy.compiling.compiler import RuleCompiler
-from ssgovern.capabilities.proxy.compiling.model import ProxyIdentity
-from ssgovern.capabilities.proxy.limiting import SharedLimitService
-from ssgovern.capabilities.proxy.xds.resources import keyed
+from ssgovern.gateway.agent.hosts import HostNames
+from ssgovern.gateway.agent.source import AgentContext
+from ssgovern.gateway.agent.steering import Composition, Steering
+from ssgovern.gateway.compiling.compiler import RuleCompiler
+from ssgovern.gateway.compiling.model import ProxyIdentity
+from ssgovern.gateway.limiting import SharedLimitService
+from ssgovern.gateway.xds.resources import keyed
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.rules.enforcers.reports import reported_by

@@ -13,8 +13,8 @@ from support.callees import HttpCallee
 from support.envoys import EXTENSIONS, RejectedError, Served, address, plain_listener, running_envoy
 from support.ports import free_port
 
-from ssgovern.capabilities.proxy.agent.sidecar_resources import outbound_resources
-from ssgovern.capabilities.proxy.xds.resources import ADS, Json
+from ssgovern.gateway.agent.sidecar_resources import outbound_resources
+from ssgovern.gateway.xds.resources import ADS, Json
 
 PORT = free_port()
 

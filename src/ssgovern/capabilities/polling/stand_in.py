@@ -14,14 +14,14 @@ from contextlib import suppress
 from ssgovern import limits
 from ssgovern.capabilities.polling import bodies
 from ssgovern.capabilities.polling.rendering import service_body
-from ssgovern.capabilities.proxy.agent.hosts import UnresolvedNames
-from ssgovern.capabilities.proxy.agent.source import (
+from ssgovern.errors import SsGovernError
+from ssgovern.gateway.agent.hosts import UnresolvedNames
+from ssgovern.gateway.agent.source import (
     AgentContext,
     ServiceSource,
     ServiceState,
     SourceForm,
 )
-from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import Registry

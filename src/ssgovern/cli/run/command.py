@@ -10,8 +10,6 @@ from pathlib import Path
 import click
 
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, config_files
-from ssgovern.capabilities.proxy.commands.beside import ProgramProxy, ProxyChoice
-from ssgovern.capabilities.proxy.commands.options import proxy_options
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
@@ -21,6 +19,8 @@ from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.cli.services.instances import instance_options
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.gateway.commands.beside import ProgramProxy, ProxyChoice
+from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.sdk.client.connecting.credentials import token_of
 from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
 from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter

@@ -13,14 +13,14 @@ import pytest
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import Instance
-from ssgovern.capabilities.proxy.reporting.counting import routes_by_cluster
-from ssgovern.capabilities.proxy.reporting.statistics import growth, read_totals
 from ssgovern.capabilities.rollouts.intervals import Interval
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import Roster, TelemetryObserver
 from ssgovern.capabilities.rollouts.reading import CountReader
 from ssgovern.capabilities.telemetry.queries import QUERIES, SignsQuery, VersionsQuery
 from ssgovern.collector.federation import parse_question
+from ssgovern.gateway.reporting.counting import routes_by_cluster
+from ssgovern.gateway.reporting.statistics import growth, read_totals
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 AT_MS = NOW_MS - 20_000

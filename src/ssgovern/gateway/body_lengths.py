@@ -1,0 +1,43 @@
+"""Gives a request's body its length on the way to a WSGI service: Django reads none without it.
+
+A script that holds a body must reject one that outgrows the buffer. Only Envoy's filter for
+external processing can stream it instead, so that filter asks the agent. Requests with a length
+never reach the agent, and without an agent a body streams.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import grpc
+
+from ssgovern.gateway.entries.listeners import LENGTH_HEADER
+from ssgovern.gateway.xds.encoding import message_class
+
+_PACKAGE = "envoy.service.ext_proc.v3"
+
+
+def body_length_handler() -> grpc.GenericRpcHandler:
+    """Return the service for an asynchronous gRPC server."""
+    request, response = (
+        message_class(f"{_PACKAGE}.Processing{e}") for e in ("Request", "Response")
+    )
+
+    async def answer(parts: AsyncIterator[Any], _: object) -> AsyncIterator[Any]:
+        async for part in parts:
+            if part.HasField("request_headers"):
+                yield response(request_headers={})
+            elif part.request_body.end_of_stream:
+                length = {"key": LENGTH_HEADER, "raw_value": b"%d" % len(part.request_body.body)}
+                change = {"header_mutation": {"set_headers": [{"header": length}]}}
+                yield response(request_body={"response": change})
+            else:
+                yield response(request_body={})
+
+    method: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
+        answer, request.FromString, response.SerializeToString
+    )
+    return grpc.method_handlers_generic_handler(
+        f"{_PACKAGE}.ExternalProcessor", {"Process": method}
+    )

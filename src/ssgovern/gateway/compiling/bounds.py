@@ -1,0 +1,45 @@
+"""Finds what exceeds Envoy's own limits. Pure.
+
+All services share one route table, which Envoy rejects whole for one such route.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from ssgovern.gateway.compiling.model import Resource
+from ssgovern.sdk.rules.language.model import CannedAnswer, RuleSet
+from ssgovern.sdk.rules.language.re2 import PROGRAM_MAX, program_size
+
+HEADERS_MAX = 1_000
+"""Envoy also limits each to 16 KiB, which no text of a rule can reach."""
+
+
+def with_few_headers(rules: RuleSet) -> tuple[RuleSet, list[str]]:
+    """Return the rules without the answers' headers that Envoy refuses, and why they are gone."""
+    faults: list[str] = []
+
+    def few(answer: CannedAnswer | None, rule: str) -> CannedAnswer | None:
+        if answer is None or len(answer.headers) <= HEADERS_MAX:
+            return answer
+        faults.append(f"a proxy sends only {HEADERS_MAX} of the headers of {rule}: use fewer")
+        return replace(answer, headers=answer.headers[:HEADERS_MAX])
+
+    switches = tuple(replace(e, answer=few(e.answer, e.id)) for e in rules.switches)
+    routes = tuple(
+        replace(e, fault=replace(e.fault, answer=few(e.fault.answer, e.id))) if e.fault else e
+        for e in rules.routes
+    )
+    return replace(rules, switches=switches, routes=routes), faults
+
+
+def has_huge_expression(routes: Iterable[Resource]) -> bool:
+    """Whether RE2 might refuse a regular expression of these routes for its size."""
+    matches = (each["match"] for each in routes)
+    listed = (
+        test for each in matches for test in (*each["headers"], *each.get("query_parameters", ()))
+    )
+    tests = (each.get("string_match", {}) for each in listed)
+    found = (each["safe_regex"]["regex"] for each in tests if "safe_regex" in each)
+    return any(program_size(each) > PROGRAM_MAX for each in found)
