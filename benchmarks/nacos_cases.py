@@ -18,10 +18,10 @@ from benchmarks.cpu import scheduled_s
 from benchmarks.load import LoadError
 from benchmarks.ours import OurServer
 from benchmarks.report import Figure, Result
-from ssgovern.capabilities.nacos.grpc import http2
-from ssgovern.capabilities.nacos.grpc.hpack import literal
 from ssgovern.capabilities.nacos.grpc.payload import write_payload
 from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
+from ssgovern.transport import http2
+from ssgovern.transport.hpack import literal
 
 _CONNECTIONS = 64
 _SERVICES = 160

@@ -19,8 +19,8 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from benchmarks.company.plan import INSTANCES_PER_SERVICE, Company, CompanyProgram
 from benchmarks.contender import HOST
-from ssgovern.capabilities.nacos.grpc import http2
-from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder
+from ssgovern.transport import http2
+from ssgovern.transport.hpack import HeaderDecoder
 from ssgovern.wire.handmade import varint
 
 PERIOD_S, METRICS_PERIOD_S = 5, 60

@@ -64,6 +64,8 @@ MOVED = {
     "capabilities.telemetry.alarms.watching": "collector.alarms.watching",
     "capabilities.telemetry.alarms.cluster": "collector.alarms.cluster_adapter",
     "capabilities.proxy": "gateway",
+    "capabilities.nacos.grpc.hpack": "transport.hpack",
+    "capabilities.nacos.grpc.http2": "transport.http2",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -17,7 +17,6 @@ from functools import partial
 from typing import cast
 
 from ssgovern import limits
-from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server, framed
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.collector.intake import Intake
@@ -39,6 +38,7 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server, framed
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.tls import TlsListener
 

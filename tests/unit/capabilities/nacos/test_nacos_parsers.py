@@ -21,15 +21,6 @@ from support.nacos_clients import connected, with_nacos
 
 from ssgovern.capabilities.nacos import document, limits
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder
-from ssgovern.capabilities.nacos.grpc.http2 import (
-    DATA,
-    PREFACE,
-    CallStatus,
-    Http2Server,
-    frame,
-    framed,
-)
 from ssgovern.capabilities.nacos.grpc.payload import read_payload
 from ssgovern.capabilities.nacos.http.browsing import matches
 from ssgovern.capabilities.nacos.http.configs import read_listened
@@ -38,6 +29,15 @@ from ssgovern.capabilities.nacos.names import NacosNames
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, RemoteProtocolError
 from ssgovern.limits import GRPC_CALLS_MAX
 from ssgovern.server.api.foreign.http import json_bytes
+from ssgovern.transport.hpack import HeaderDecoder
+from ssgovern.transport.http2 import (
+    DATA,
+    PREFACE,
+    CallStatus,
+    Http2Server,
+    frame,
+    framed,
+)
 from ssgovern.wire.pb import model_pb2
 
 QUICK = settings(max_examples=40, deadline=None)

@@ -8,10 +8,10 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
 from ssgovern.capabilities.nacos.fields import Fields
-from ssgovern.capabilities.nacos.grpc.http2 import framed
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.foreign.http import parse_json
 from ssgovern.server.service.access import TOKEN_PREFIX
+from ssgovern.transport.http2 import framed
 from ssgovern.wire.handmade import varint
 
 _Field = descriptor_pb2.FieldDescriptorProto

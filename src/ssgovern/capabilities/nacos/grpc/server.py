@@ -19,7 +19,6 @@ from ssgovern import limits
 from ssgovern.capabilities.nacos import limits as nacos_limits
 from ssgovern.capabilities.nacos.followers import listening_client
 from ssgovern.capabilities.nacos.grpc.holdings import NacosHoldings
-from ssgovern.capabilities.nacos.grpc.http2 import CallStatus, GrpcCall, Http2Server
 from ssgovern.capabilities.nacos.grpc.moves import ClientMoves
 from ssgovern.capabilities.nacos.grpc.payload import Payload, read_payload
 from ssgovern.capabilities.nacos.grpc.requests import GrpcRequests
@@ -30,6 +29,7 @@ from ssgovern.capabilities.nacos.shared import NacosParts
 from ssgovern.errors import InvalidArgumentError, RemoteProtocolError
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.server.api.read_queue import ReadQueue
+from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server
 from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.nacos")

@@ -19,8 +19,8 @@ from enum import IntEnum
 from urllib.parse import quote
 
 from ssgovern import limits
-from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder, literal
 from ssgovern.errors import RemoteProtocolError
+from ssgovern.transport.hpack import HeaderDecoder, literal
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
