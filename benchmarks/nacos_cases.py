@@ -18,8 +18,8 @@ from benchmarks.cpu import scheduled_s
 from benchmarks.load import LoadError
 from benchmarks.ours import OurServer
 from benchmarks.report import Figure, Result
-from ssgovern.capabilities.nacos.grpc.payload import write_payload
-from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
+from ssgovern.protocols.nacos.grpc.payload import write_payload
+from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.transport import http2
 from ssgovern.transport.hpack import literal
 

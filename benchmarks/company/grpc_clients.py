@@ -19,7 +19,7 @@ from functools import partial
 from benchmarks.company.fleet import FAILURES, Fleet
 from benchmarks.company.plan import INSTANCES_PER_SERVICE, CompanyProgram, item_content
 from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection, text_in
-from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
+from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 
 LOST_FROM_LIST = "lists that lost an instance"
 _REDO_S = 3.0

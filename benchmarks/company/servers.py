@@ -22,7 +22,7 @@ from benchmarks.company.plan import NAMESPACES, Company
 from benchmarks.contender import HOST, Place, StartError, dying_with_us, free_port, on_cores
 from benchmarks.nacos_cases import port_pair
 from benchmarks.nodes import is_whole
-from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
+from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")

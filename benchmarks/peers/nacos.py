@@ -14,7 +14,7 @@ from typing import cast
 from benchmarks.contender import Address
 from benchmarks.load import LoadError
 from benchmarks.peers.http2 import DATA, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame
-from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
+from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.transport.http2 import END_HEADERS, END_STREAM, PREFACE, framed
 from ssgovern.wire.handmade import varint
 

@@ -66,6 +66,7 @@ MOVED = {
     "capabilities.proxy": "gateway",
     "capabilities.nacos.grpc.hpack": "transport.hpack",
     "capabilities.nacos.grpc.http2": "transport.http2",
+    "capabilities.nacos": "protocols.nacos",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

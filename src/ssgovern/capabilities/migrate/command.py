@@ -19,9 +19,9 @@ from ssgovern.capabilities.migrate.sides.consul import LOCKS_WARNING, ConsulSide
 from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
 from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.capabilities.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
-from ssgovern.capabilities.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group
 from ssgovern.cli.options import Target, client_command
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, check_name
+from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group
 from ssgovern.runtime.real import RealRuntime
 
 F = TypeVar("F", bound=Callable[..., Any])

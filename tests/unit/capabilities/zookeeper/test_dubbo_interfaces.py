@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 from support.foreign import Served, with_protocols
 from support.nacos_clients import connected, hosts, with_nacos
 
-from ssgovern.capabilities.nacos import limits as nacos_limits
+from ssgovern.protocols.nacos import limits as nacos_limits
 from ssgovern.server.api.foreign import dubbo_interfaces
 
 INTERFACE, HOST = "providers:com.shop.Orders::", "10.0.0.1"
@@ -126,7 +126,7 @@ def test_the_first_list_lacks_a_disabled_provider(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node applies a change that was made before it followed the group."""
-    monkeypatch.setattr("ssgovern.capabilities.nacos.dubbo_groups._LOAD_S", 60.0)
+    monkeypatch.setattr("ssgovern.protocols.nacos.dubbo_groups._LOAD_S", 60.0)
 
     async def body(served: Served) -> None:
         await provide(served)

@@ -15,7 +15,7 @@ from support import nacos_clients, seata_clients
 from support.foreign import Served
 from support.ports import free_port
 
-from ssgovern.capabilities.nacos.grpc import holdings
+from ssgovern.protocols.nacos.grpc import holdings
 
 VISITS = 5
 

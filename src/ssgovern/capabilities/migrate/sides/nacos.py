@@ -39,9 +39,9 @@ from ssgovern.capabilities.migrate.sides.side import (
     for_each,
     lost_among,
 )
-from ssgovern.capabilities.nacos.names import PUBLIC, our_group
 from ssgovern.model import Instance, Status, instance_id
 from ssgovern.model.instance import version_in
+from ssgovern.protocols.nacos.names import PUBLIC, our_group
 
 SILENCE_S_MAX = 180
 """Nacos drops an HTTP client that is silent for this long, whatever lifetime its instances have."""

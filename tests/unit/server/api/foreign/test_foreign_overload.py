@@ -13,7 +13,7 @@ from support.foreign import GUARDED, Served, with_protocols
 from support.nacos_clients import nacos_port
 from support.waiting import until
 
-from ssgovern.capabilities.nacos.grpc.moves import surplus
+from ssgovern.protocols.nacos.grpc.moves import surplus
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.shared_listener import SharedListener
 from ssgovern.transport.listening import Listening, listen

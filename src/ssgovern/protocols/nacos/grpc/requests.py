@@ -1,0 +1,292 @@
+"""Answers the unary requests of gRPC clients.
+
+Invariants: every request gets a Nacos response, never a gRPC error; a bug fails one request, not
+the node.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    NotFoundError,
+    PermissionDeniedError,
+    SsGovernError,
+    UnauthenticatedError,
+)
+from ssgovern.protocols.nacos import limits
+from ssgovern.protocols.nacos.fields import Fields
+from ssgovern.protocols.nacos.grpc.holdings import NacosHoldings
+from ssgovern.protocols.nacos.grpc.payload import Payload, read_payload, write_payload
+from ssgovern.protocols.nacos.grpc.session import NacosSession
+from ssgovern.protocols.nacos.grpc.subscriptions import NacosSubscriptions, item_fields
+from ssgovern.protocols.nacos.items import KEY_LABEL, md5_of, read_publication, type_shown
+from ssgovern.protocols.nacos.names import SpelledKey
+from ssgovern.protocols.nacos.naming import selection_of
+from ssgovern.protocols.nacos.shared import NacosParts
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.http import json_bytes
+from ssgovern.server.api.foreign.topic_cache import CacheFullError
+from ssgovern.server.api.http.problems import STATUSES
+
+log = logging.getLogger("ssgovern.nacos")
+
+_NO_ITEM, _UNREGISTERED, _NO_HANDLER, _FORBIDDEN, _BUG, _UNPARSABLE = 300, 301, 302, 403, 500, 502
+_OVERLOADED = 503
+_ERROR = "ErrorResponse"
+_DUBBO_PROBE = "Dubbo-Nacos-Test"
+"""The item and the service that Dubbo reads to test a connection. It does not start if denied."""
+_REGISTER, _DEREGISTER = "registerInstance", "deregisterInstance"
+_ALWAYS_PRESENT: Mapping[str, Mapping[str, object]] = {
+    "ConfigQueryResponse": {"lastModified": 0, "beta": False},
+    "ConfigChangeBatchListenResponse": {"changedConfigs": []},
+    "ServiceListResponse": {"count": 0},
+}
+"""The members that Nacos also sends with a failure. The Rust client needs them to parse it."""
+
+
+_GrpcRequest = tuple[NacosSession, Caller, Fields]
+_Handler = Callable[[_GrpcRequest], Awaitable[bytes]]
+"""Handles one type of request, and returns a JSON fragment for the response.
+
+The fragment holds the members that are specific to that type, each preceded by a comma.
+"""
+
+
+def _members(values: Mapping[str, object]) -> bytes:
+    return b"," + json_bytes(values)[1:-1]
+
+
+class GrpcRequests:
+    """The request handlers of one node."""
+
+    def __init__(
+        self, parts: NacosParts, holdings: NacosHoldings, subscriptions: NacosSubscriptions
+    ) -> None:
+        self._parts = parts
+        self._context = parts.context
+        self._holdings = holdings
+        self._subscriptions = subscriptions
+        self._handlers: dict[str, tuple[str, _Handler]] = {
+            "InstanceRequest": ("InstanceResponse", self._instance),
+            "PersistentInstanceRequest": ("InstanceResponse", self._persistent),
+            "BatchInstanceRequest": ("BatchInstanceResponse", self._batch),
+            "SubscribeServiceRequest": ("SubscribeServiceResponse", self._subscribe),
+            "ServiceQueryRequest": ("QueryServiceResponse", self._query),
+            "ServiceListRequest": ("ServiceListResponse", self._list),
+            "ConfigQueryRequest": ("ConfigQueryResponse", self._read),
+            "ConfigPublishRequest": ("ConfigPublishResponse", self._publish),
+            "ConfigRemoveRequest": ("ConfigRemoveResponse", self._remove),
+            "ConfigBatchListenRequest": ("ConfigChangeBatchListenResponse", self._listen),
+        }
+
+    def begin(self, message: bytes, connection_id: str, *, is_set_up: bool) -> bytes | Payload:
+        """Return the response if it needs no waiting; otherwise the payload to pass to `answer`."""
+        try:
+            payload = read_payload(message)
+            request_id = payload.body.text("requestId")
+        except InvalidArgumentError as error:
+            return self._failure(_ERROR, "", _UNPARSABLE, error.message)
+        if payload.type == "ServerCheckRequest":
+            check = {"connectionId": connection_id, "supportAbilityNegotiation": True}
+            return self._success("ServerCheckResponse", request_id, _members(check))
+        if payload.type == "HealthCheckRequest" and is_set_up:
+            return self._success("HealthCheckResponse", request_id, b"")
+        return payload
+
+    def reject_late(self, payload: Payload) -> bytes:
+        """Return an error after which a client that is still waiting repeats its request."""
+        reason = "this node is overloaded: try again"
+        return self._failure(_ERROR, payload.body.text("requestId"), _OVERLOADED, reason)
+
+    async def answer(self, payload: Payload, address: str, session: NacosSession | None) -> bytes:
+        """Return the response to a request. `session` is None before the connection's setup."""
+        request_id = payload.body.text("requestId")
+        if session is None:
+            return self._failure(_ERROR, request_id, _UNREGISTERED, "Connection is unregistered.")
+        if payload.type == "HealthCheckRequest":
+            return self._success("HealthCheckResponse", request_id, b"")
+        if payload.type not in self._handlers:
+            reason = f"ss-govern does not support {payload.type:.80}"
+            return self._failure(_ERROR, request_id, _NO_HANDLER, reason)
+        type_, handle = self._handlers[payload.type]
+        context, caller = self._context, None
+        try:
+            caller = context.callers.by_token(
+                payload.token if context.access.enforced else "", address
+            )
+            members = await handle((session, caller, payload.body))
+        except (UnauthenticatedError, PermissionDeniedError) as error:
+            if isinstance(error, PermissionDeniedError) and (probed := self._probed(payload)):
+                return probed
+            principal = None if caller is None else caller.principal
+            context.audit.note(principal, address, context.name, payload.type, error=error)
+            self._on_refused(session, payload, error)
+            return self._failure(type_, request_id, _FORBIDDEN, error.message)
+        except CacheFullError as error:
+            # This is the only error after which a Java client leaves a node that is healthy.
+            session.was_sent_away = session.keeps_lease = True
+            return self._failure(_ERROR, request_id, _UNREGISTERED, error.message)
+        except SsGovernError as error:
+            is_absent = isinstance(error, NotFoundError) and payload.type == "ConfigQueryRequest"
+            code = _NO_ITEM if is_absent else STATUSES[error.code]
+            return self._failure(type_, request_id, code, error.message)
+        except Exception:
+            # The outermost handler: a bug fails one request, not the node.
+            log.exception("%s failed", payload.type)
+            return self._failure(type_, request_id, _BUG, "internal error; see the node's log")
+        return self._success(type_, request_id, members)
+
+    def _probed(self, payload: Payload) -> bytes | None:
+        """Return an empty answer if the request is Dubbo's test, which then needs no right."""
+        body, request_id = payload.body.values, payload.body.text("requestId")
+        if payload.type == "ConfigQueryRequest" and body.get("dataId") == _DUBBO_PROBE:
+            return self._failure("ConfigQueryResponse", request_id, _NO_ITEM, "no such item")
+        if payload.type == "ServiceQueryRequest" and body.get("serviceName") == _DUBBO_PROBE:
+            empty = _members({"serviceInfo": {"name": _DUBBO_PROBE, "hosts": []}})
+            return self._success("QueryServiceResponse", request_id, empty)
+        return None
+
+    def _on_refused(self, session: NacosSession, payload: Payload, error: SsGovernError) -> None:
+        # The refusal is the response, also to a request that names no valid item.
+        with suppress(InvalidArgumentError, LimitExceededError):
+            named = [payload.body] if payload.type == "ConfigQueryRequest" else []
+            if payload.type == "ConfigBatchListenRequest":
+                named = payload.body.each("configListenContexts", limits.NACOS_SUBSCRIPTIONS_MAX)
+            for each in named if session.is_open else ():
+                self._parts.items.on_refused(session.client, self._item(each).key, error)
+
+    def _success(self, type_: str, request_id: str, members: bytes) -> bytes:
+        self._context.count("2xx")
+        echoed = b',"requestId":' + json_bytes(request_id) if request_id else b""
+        body = b'{"resultCode":200,"errorCode":0,"success":true%b%b}' % (echoed, members)
+        return write_payload(type_, body)
+
+    def _failure(self, type_: str, request_id: str, code: int, message: str) -> bytes:
+        self._context.count("5xx" if code >= _BUG and code != _UNPARSABLE else "4xx")
+        body = {"resultCode": 500, "errorCode": code, "success": False, "message": message}
+        always = _ALWAYS_PRESENT.get(type_, {})
+        return write_payload(type_, json_bytes({**body, **always, "requestId": request_id}))
+
+    # --- naming ----------------------------------------------------------------------------
+
+    def _service(self, body: Fields) -> SpelledKey:
+        name = body.required("serviceName")
+        return self._parts.names.service(body.text("namespace"), body.text("groupName"), name)
+
+    async def _instance(self, request: _GrpcRequest) -> bytes:
+        session, caller, body = request
+        key, kind, instance = self._service(body).key, _kind_in(body), body.inner("instance")
+        if kind == _REGISTER:
+            await self._holdings.replace(session, caller, key, [instance])
+            session.client = session.client.named(key.service)
+        else:
+            await self._holdings.deregister(session, caller, key, instance)
+        return b',"type":"%b"' % kind.encode()
+
+    async def _persistent(self, request: _GrpcRequest) -> bytes:
+        _, caller, body = request
+        key, kind, instance = self._service(body).key, _kind_in(body), body.inner("instance")
+        if kind == _REGISTER:
+            await self._parts.naming.register(caller, key, instance, is_ephemeral=False)
+        else:
+            await self._parts.naming.deregister(caller, key, instance)
+        return _members({"type": kind})
+
+    async def _batch(self, request: _GrpcRequest) -> bytes:
+        session, caller, body = request
+        instances = body.each("instances", limits.NACOS_BATCH_MAX)
+        await self._holdings.replace(session, caller, self._service(body).key, instances)
+        return _members({"type": "batchRegisterInstance"})
+
+    async def _subscribe(self, request: _GrpcRequest) -> bytes:
+        session, caller, body = request
+        selection = selection_of(self._service(body), body.text("clusters"))
+        if body.flag("subscribe", default=False):
+            info = await self._subscriptions.subscribe(session, caller, selection)
+        else:
+            self._subscriptions.unsubscribe(session, selection)
+            info = await self._parts.naming.service_info(caller, selection, is_http=False)
+        return b',"serviceInfo":' + info
+
+    async def _query(self, request: _GrpcRequest) -> bytes:
+        _, caller, body = request
+        # The Python client spells it `healthOnly`.
+        only = body.flag("healthyOnly", default=body.flag("healthOnly", default=False))
+        selection = selection_of(self._service(body), body.text("cluster"), healthy_only=only)
+        info = await self._parts.naming.service_info(caller, selection, is_http=False)
+        return b',"serviceInfo":' + info
+
+    async def _list(self, request: _GrpcRequest) -> bytes:
+        _, caller, body = request
+        namespace = self._parts.names.namespace(body.text("namespace"))
+        count, names = await self._parts.naming.services(caller, namespace, body)
+        return _members({"count": count, "serviceNames": names})
+
+    # --- configuration ---------------------------------------------------------------------
+
+    def _item(self, body: Fields) -> SpelledKey:
+        name = body.required("dataId")
+        return self._parts.names.item(body.text("tenant"), body.text("group"), name)
+
+    async def _read(self, request: _GrpcRequest) -> bytes:
+        session, caller, body = request
+        key = self._item(body).key
+        try:
+            version, content = await self._parts.items.used(caller, key, session.client.identity)
+        except NotFoundError:
+            # The Python client does not listen again after it has read a deletion.
+            self._parts.items.followers.on_received(session.client, key, None)
+            raise
+        self._parts.items.followers.on_received(session.client, key, version)
+        return _members(
+            {
+                "content": content.decode(errors="replace"),
+                "md5": md5_of(content),
+                "contentType": type_shown(version),
+                "lastModified": version.published_at_ms,
+                "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
+                "beta": version.audience is not None,
+            }
+        )
+
+    async def _publish(self, request: _GrpcRequest) -> bytes:
+        _, caller, body = request
+        item = self._item(body)
+        wanted = read_publication(Fields({**body.inner("additionMap").values, **_given(body)}))
+        await self._parts.items.publish(caller, item, wanted)
+        return b""
+
+    async def _remove(self, request: _GrpcRequest) -> bytes:
+        _, caller, body = request
+        key = self._item(body).key
+        if body.text("tag"):
+            raise InvalidArgumentError("releases by tag are not supported", field="tag")
+        await self._parts.items.delete(caller, key)
+        return b""
+
+    async def _listen(self, request: _GrpcRequest) -> bytes:
+        session, caller, body = request
+        listed = body.each("configListenContexts", limits.NACOS_SUBSCRIPTIONS_MAX)
+        known = {self._item(each): each.text("md5") for each in listed}
+        changed = []
+        if body.flag("listen", default=True):
+            changed = await self._subscriptions.listen(session, caller, known)
+        else:
+            self._subscriptions.stop_listening(session, known)
+        return _members({"changedConfigs": [item_fields(each) for each in changed]})
+
+
+def _given(body: Fields) -> dict[str, object]:
+    return {name: value for name, value in body.values.items() if body.has(name)}
+
+
+def _kind_in(body: Fields) -> str:
+    kind = body.text("type")
+    if kind not in (_REGISTER, _DEREGISTER):
+        raise InvalidArgumentError(f"type must be {_REGISTER} or {_DEREGISTER}", field="type")
+    return kind

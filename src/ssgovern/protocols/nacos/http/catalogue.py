@@ -1,0 +1,162 @@
+"""The HTTP handlers for services as a whole: their settings, their list and their subscribers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from ssgovern import limits
+from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
+from ssgovern.model import ServiceKey
+from ssgovern.protocols.nacos import document
+from ssgovern.protocols.nacos import limits as nacos_limits
+from ssgovern.protocols.nacos.followers import app_in
+from ssgovern.protocols.nacos.http.call import NacosCall, unsupported
+from ssgovern.protocols.nacos.names import PUBLIC, their_group
+from ssgovern.protocols.nacos.service_settings import (
+    NO_SETTINGS,
+    ServiceSettings,
+    read_settings,
+    settings_in,
+    settings_item,
+)
+from ssgovern.server.api.foreign.http import Response
+
+T = TypeVar("T")
+
+
+def _page(call: NacosCall, rows: Sequence[T], size: int) -> Sequence[T]:
+    start = max(call.fields.whole("pageNo", 1) - 1, 0) * size
+    return rows[start : start + size]
+
+
+async def _stored(call: NacosCall, key: ServiceKey) -> ServiceSettings | None:
+    item = settings_item(key)
+    if len(item.service) > limits.NAME_CHARS_MAX:
+        return None
+    return settings_in(await call.parts.context.item_cache.read(item))
+
+
+async def service(call: NacosCall) -> Response:
+    """Describe a service that has instances or settings."""
+    named = call.service()
+    found = (await call.parts.naming.copy_of(call.caller, named.key)).messages()
+    settings = await _stored(call, named.key)
+    if not found and settings is None:
+        raise NotFoundError(f"service {named.grouped} has no instances", service=named.key.service)
+    checker = {"type": "TCP" if any(each.checks for each in found) else "NONE"}
+    clusters = {
+        name: {"name": name, "clusterName": name, "healthChecker": checker, "metadata": {}}
+        for name in sorted(map(document.cluster_of, found))
+    }
+    namespace = call.written_namespace or PUBLIC
+    threshold, metadata = settings or NO_SETTINGS
+    described: dict[str, object] = {
+        "groupName": named.group,
+        "protectThreshold": threshold,
+        "metadata": metadata,
+        "selector": {"type": "none", "contextType": "NONE"},
+    }
+    if call.version == 1:
+        described |= {"namespaceId": namespace, "name": named.key.service}
+        return call.json({**described, "clusters": list(clusters.values())})
+    described |= {"namespace": namespace, "serviceName": named.key.service}
+    is_ephemeral = all(map(document.is_ephemeral, found))
+    return call.json({**described, "clusterMap": clusters, "ephemeral": is_ephemeral})
+
+
+async def declare_service(call: NacosCall) -> Response:
+    """Store a service's settings. Only PUT replaces earlier ones."""
+    named, wanted = call.service(), read_settings(call.fields)
+    call.parts.context.access.check(call.caller.principal, "register", *named.key)
+    is_creation = call.request.method == "POST"
+    if is_creation and wanted == NO_SETTINGS:
+        return call.ok()
+    stored = await _stored(call, named.key)
+    if wanted != (stored or NO_SETTINGS):
+        if is_creation and stored is not None:
+            raise InvalidArgumentError(
+                f"service {named.grouped} already exists: change it with PUT", field="serviceName"
+            )
+        content = None if wanted == NO_SETTINGS else wanted.encoded()
+        await call.parts.items.store_for(call.caller, settings_item(named.key), content)
+    return call.ok()
+
+
+async def delete_service(call: NacosCall) -> Response:
+    """Delete the settings of a service that has no instances."""
+    named, context = call.service(), call.parts.context
+    context.access.check(call.caller.principal, "register", *named.key)
+    if not (await context.service_cache.read(named.key)).is_empty:
+        raise InvalidArgumentError(
+            f"service {named.grouped} is not empty: deregister its instances", field="serviceName"
+        )
+    if await _stored(call, named.key) is not None:
+        await call.parts.items.store_for(call.caller, settings_item(named.key), None)
+    return call.ok()
+
+
+async def services(call: NacosCall) -> Response:
+    """Return a page of the services of all groups, with the numbers of their instances."""
+    fields, naming = call.fields, call.parts.naming
+    if fields.flag("withInstances", default=False):
+        raise unsupported("withInstances", "read each service's catalog/instances")
+    group, name = fields.text("groupNameParam"), fields.text("serviceNameParam")
+    keys = [
+        each
+        for each in await naming.readable(call.caller, call.namespace, "")
+        if group in their_group(each.group) and name in each.service
+    ]
+    rows = []
+    size = fields.whole("pageSize", 20)
+    for key in _page(call, keys, min(size, nacos_limits.NACOS_SUBSCRIPTIONS_MAX)):
+        threshold = await naming.threshold(call.caller, key)
+        found = (await naming.copy_of(call.caller, key)).messages()
+        healthy = sum(map(document.is_healthy, found))
+        is_reached = bool(found) and healthy / len(found) <= (threshold or 0.0)
+        rows.append(
+            {
+                "name": key.service,
+                "groupName": their_group(key.group),
+                "clusterCount": len(set(map(document.cluster_of, found))),
+                "ipCount": len(found),
+                "healthyInstanceCount": healthy,
+                "triggerFlag": "true" if is_reached else "false",
+            }
+        )
+    return call.json({"count": len(keys), "serviceList": rows})
+
+
+async def subscribers(call: NacosCall) -> Response:
+    """Return a page of the gRPC clients, on all nodes, that subscribe to a service."""
+    named, context = call.service(), call.parts.context
+    context.check_read(call.caller, named.key)
+    # Each node lists them among the followers of the service's settings.
+    item = settings_item(named.key)
+    centre = (
+        await ItemsFor.client(context, call.caller).unrestricted().configuration(item.namespace)
+    )
+    found = await centre.followers(
+        item.service, group=item.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
+    )
+    if found.unanswered:
+        raise UnavailableError(f"node {found.unanswered[0]} did not list its subscribers")
+    # As in Nacos, clients with the same address and application count as one.
+    clients = dict.fromkeys((each.address, app_in(each.client_name)) for each in found.subscribers)
+    rows = [
+        {
+            "addrStr": address,
+            "agent": "",
+            "app": app,
+            "ip": address,
+            "port": 0,
+            "namespaceId": call.written_namespace or PUBLIC,
+            "serviceName": named.grouped,
+            "cluster": "",
+        }
+        for address, app in clients
+        if app is not None
+    ]
+    page = _page(call, rows, call.fields.whole("pageSize", 1000))
+    return call.json({"count": len(rows), "subscribers": page})

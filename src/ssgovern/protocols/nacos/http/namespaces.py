@@ -1,0 +1,152 @@
+"""The HTTP handlers for namespaces.
+
+A namespace needs no creation here, so creating one only stores its name and description, as an item
+in the namespace that stands for `public`. Invariant: a caller sees only namespaces in which it may
+read something. It may also check the id of one that it may create.
+"""
+
+from __future__ import annotations
+
+import re
+import uuid
+
+from ssgovern import limits
+from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
+from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
+from ssgovern.model import ServiceKey, valid_key
+from ssgovern.protocols.nacos.fields import Fields
+from ssgovern.protocols.nacos.http.browsing import is_shown, matches
+from ssgovern.protocols.nacos.http.call import NacosCall
+from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC
+from ssgovern.server.api.foreign.http import Response, json_bytes, parse_json
+
+_ID = re.compile(r"[\w-]{1,128}", re.ASCII)
+_QUOTA = 200
+"""Nacos's default, which it does not enforce either."""
+_BUILT_IN, _CREATED = 0, 2
+_TIMEOUT_S = limits.HTTP_FORWARD_MS / 1000.0
+
+
+def _as_node(call: NacosCall) -> ItemsFor:
+    return ItemsFor.client(call.parts.context, call.caller).unrestricted()
+
+
+def _may(call: NacosCall, action: str, namespace: str) -> bool:
+    """Whether the caller has a right anywhere in a namespace."""
+    try:
+        reach = call.parts.context.access.reach(call.caller.principal, action, namespace=namespace)
+    except PermissionDeniedError:
+        return False
+    return reach is None or any(matches(each.namespace, namespace) for each in reach.patterns)
+
+
+def _may_see(call: NacosCall, id_: str) -> bool:
+    return any(_may(call, action, call.parts.names.namespace(id_)) for action in (READ, "read"))
+
+
+async def _visible(call: NacosCall) -> list[str]:
+    """Return the ids of the created namespaces that the caller may see, after "" for `public`."""
+    names = call.parts.names
+    centre = await _as_node(call).configuration(names.public)
+    created = [each.name for each in await centre.items(group=NAMESPACES_GROUP, timeout=_TIMEOUT_S)]
+    return [each for each in ("", *created) if _may_see(call, each)]
+
+
+async def _exists(call: NacosCall, id_: str) -> bool:
+    """Whether a namespace was created. Raises if the caller may neither see nor create it."""
+    if not _ID.fullmatch(id_) or id_ == PUBLIC:
+        return False
+    if _may_see(call, id_):
+        return id_ in await _visible(call)
+    _, exists = await _record(call, id_)
+    return exists
+
+
+async def _described(call: NacosCall, id_: str) -> dict[str, object]:
+    names, count = call.parts.names, 0
+    stored = Fields({"name": PUBLIC})
+    if id_:
+        version = await _as_node(call).version(ServiceKey(names.public, NAMESPACES_GROUP, id_))
+        stored = Fields({"it": parse_json(version.content)}).inner("it")
+    if _may(call, READ, namespace := names.namespace(id_)):
+        centre = await ItemsFor.client(call.parts.context, call.caller).configuration(namespace)
+        for group in await centre.groups(timeout=_TIMEOUT_S):
+            items = await centre.items(group=group, timeout=_TIMEOUT_S)
+            count += sum(is_shown(call, ServiceKey(namespace, group, each.name)) for each in items)
+    return {
+        "namespace": id_,
+        "namespaceShowName": stored.text("name") or id_,
+        "namespaceDesc": stored.text("description"),
+        "quota": _QUOTA,
+        "configCount": count,
+        "type": _CREATED if id_ else _BUILT_IN,
+    }
+
+
+async def listing(call: NacosCall) -> Response:
+    """List the namespaces. In version 1, the same route also describes one, or checks an id."""
+    fields = call.fields
+    if call.version == 1 and fields.text("show") == "all":
+        return await one(call)
+    if call.version == 1 and fields.flag("checkNamespaceIdExist", default=False):
+        return call.json(await _exists(call, fields.text("customNamespaceId")))
+    rows = [await _described(call, each) for each in await _visible(call)]
+    return call.json({"code": 200, "message": None, "data": rows} if call.version == 1 else rows)
+
+
+async def one(call: NacosCall) -> Response:
+    """Describe one namespace."""
+    written = call.fields.text("namespaceId")
+    id_ = "" if written == PUBLIC else written
+    if id_ not in await _visible(call):
+        raise NotFoundError(f"namespace {written:.128} does not exist")
+    return call.json(await _described(call, id_))
+
+
+async def _record(call: NacosCall, id_: str) -> tuple[ServiceKey, bool]:
+    """Check the rights to change a namespace; return its item, and whether that exists."""
+    if not _ID.fullmatch(id_) or id_ == PUBLIC:
+        raise InvalidArgumentError(
+            f"a namespace's id has 1 to 128 letters, digits, `_` or `-`, and is not {PUBLIC}",
+            field="namespaceId",
+        )
+    key, context = valid_key(call.parts.names.public, NAMESPACES_GROUP, id_), call.parts.context
+    context.access.check(call.caller.principal, PUBLISH, id_, NAMESPACES_GROUP, id_)
+    latest = await ItemsFor.client(context, call.caller).reading_with(PUBLISH).latest(key)
+    return key, bool(latest.present)
+
+
+async def _store(call: NacosCall, key: ServiceKey, name: str) -> Response:
+    content = json_bytes({"name": name, "description": call.fields.text("namespaceDesc")})
+    await call.parts.items.store_for(call.caller, key, content)
+    return call.json(value=True)
+
+
+async def create(call: NacosCall) -> Response:
+    """Create a namespace, with a random id if the request has none."""
+    name = call.fields.required("namespaceName")
+    id_ = call.fields.text("customNamespaceId", "namespaceId").strip()
+    random = call.parts.context.backend.runtime.random_bytes(16)
+    key, exists = await _record(call, id_ or str(uuid.UUID(bytes=random, version=4)))
+    if not exists:
+        return await _store(call, key, name)
+    if call.version == 1:
+        return call.json(value=False)
+    raise InvalidArgumentError(f"namespace {id_} already exists", field="namespaceId")
+
+
+async def edit(call: NacosCall) -> Response:
+    """Change a namespace's name and description."""
+    name = call.fields.required("namespaceShowName", "namespaceName")
+    key, exists = await _record(call, call.fields.required("namespace", "namespaceId"))
+    if not exists:
+        raise NotFoundError(f"namespace {key.service} does not exist")
+    return await _store(call, key, name)
+
+
+async def delete(call: NacosCall) -> Response:
+    """Remove a namespace from the list. As in Nacos, its services and items stay."""
+    key, exists = await _record(call, call.fields.required("namespaceId"))
+    if exists:
+        await call.parts.items.store_for(call.caller, key, None)
+    return call.json(value=True)
