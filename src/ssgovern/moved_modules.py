@@ -67,6 +67,7 @@ MOVED = {
     "capabilities.nacos.grpc.hpack": "transport.hpack",
     "capabilities.nacos.grpc.http2": "transport.http2",
     "capabilities.nacos": "protocols.nacos",
+    "capabilities.eureka": "protocols.eureka",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -9,8 +9,8 @@ from ssgovern_notes import here, log, native, service
 
 from ssgovern.capabilities.checks import metrics
 from ssgovern.capabilities.dns import port
-from ssgovern.capabilities.eureka.settings import EurekaSettings
 from ssgovern.capability import Capability
+from ssgovern.protocols.eureka.settings import EurekaSettings
 
 
 def mistakes() -> list[Capability[service.NotesService, EurekaSettings]]:

@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.eureka.document import our_name, their_name
 from ssgovern.capabilities.migrate.copies import (
     SideInstance,
     metadata_for_export,
@@ -32,6 +31,7 @@ from ssgovern.capabilities.migrate.sides.shapes import (
 )
 from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryDownError, lost_among
 from ssgovern.model import Instance, Status
+from ssgovern.protocols.eureka.document import our_name, their_name
 
 _OUT_OF_SERVICE = "OUT_OF_SERVICE"
 _STATUS_OF = {"UP": Status.UP, _OUT_OF_SERVICE: Status.UP, "STARTING": Status.STARTING}

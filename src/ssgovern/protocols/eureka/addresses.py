@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from ssgovern.capabilities.eureka.document import extras_of, our_name
 from ssgovern.model import Demand, ServiceKey
+from ssgovern.protocols.eureka.document import extras_of, our_name
 from ssgovern.wire.pb import model_pb2
 
 _NO_NAME = re.compile(r"|unknown|[0-9]+(\.[0-9]+){3}(:[0-9]+)?")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ssgovern.capabilities.eureka.routes import EurekaRoutes
-from ssgovern.capabilities.eureka.settings import EurekaSettings
-from ssgovern.capabilities.eureka.views import Views
+from ssgovern.protocols.eureka.routes import EurekaRoutes
+from ssgovern.protocols.eureka.settings import EurekaSettings
+from ssgovern.protocols.eureka.views import Views
 from ssgovern.server.node.lifecycle import RunContext
 
 

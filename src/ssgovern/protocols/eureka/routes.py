@@ -14,8 +14,10 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.eureka import document
-from ssgovern.capabilities.eureka.applications import (
+from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.protocols.eureka import document
+from ssgovern.protocols.eureka.applications import (
     Format,
     ListedInstance,
     hash_of,
@@ -23,10 +25,8 @@ from ssgovern.capabilities.eureka.applications import (
     render_applications,
     render_instance,
 )
-from ssgovern.capabilities.eureka.views import NamespaceView, Views
-from ssgovern.capabilities.eureka.xml import read_xml
-from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.protocols.eureka.views import NamespaceView, Views
+from ssgovern.protocols.eureka.xml import read_xml
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import (

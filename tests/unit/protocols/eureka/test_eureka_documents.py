@@ -13,16 +13,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.marks import sampled
 
-from ssgovern.capabilities.eureka.applications import (
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.protocols.eureka.applications import (
     Applications,
     Format,
     ListedInstance,
     hash_of,
     render_applications,
 )
-from ssgovern.capabilities.eureka.document import STATUSES, read_registration
-from ssgovern.capabilities.eureka.xml import read_xml
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.protocols.eureka.document import STATUSES, read_registration
+from ssgovern.protocols.eureka.xml import read_xml
 from ssgovern.wire.pb import model_pb2
 
 TEXTS = (

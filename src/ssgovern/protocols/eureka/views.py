@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 from ssgovern import limits
-from ssgovern.capabilities.eureka.applications import (
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.protocols.eureka.applications import (
     DELTA_WINDOW_MS,
     Applications,
     Format,
     ListedInstance,
 )
-from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.server.api.foreign.http import Response
 from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.wire.pb import model_pb2

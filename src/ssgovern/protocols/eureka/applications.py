@@ -13,8 +13,8 @@ from collections import Counter, OrderedDict
 from collections.abc import Iterable, Sequence
 from enum import Enum
 
-from ssgovern.capabilities.eureka import xml
-from ssgovern.capabilities.eureka.document import (
+from ssgovern.protocols.eureka import xml
+from ssgovern.protocols.eureka.document import (
     ADDED,
     DELETED,
     MODIFIED,

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.eureka.addresses
-    import ssgovern.capabilities.eureka.port
-    import ssgovern.capabilities.eureka.settings
+    import ssgovern.protocols.eureka.addresses
+    import ssgovern.protocols.eureka.port
+    import ssgovern.protocols.eureka.settings
 
-    here = ssgovern.capabilities.eureka
+    here = ssgovern.protocols.eureka
 else:
     here = LazyModule(__name__)
 
