@@ -68,6 +68,7 @@ MOVED = {
     "capabilities.nacos.grpc.http2": "transport.http2",
     "capabilities.nacos": "protocols.nacos",
     "capabilities.eureka": "protocols.eureka",
+    "capabilities.consul": "protocols.consul",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

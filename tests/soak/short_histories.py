@@ -7,7 +7,7 @@ import runpy
 import sys
 
 from ssgovern import limits
-from ssgovern.capabilities.consul import limits as consul_limits
+from ssgovern.protocols.consul import limits as consul_limits
 
 SHORTENED = {
     limits: {

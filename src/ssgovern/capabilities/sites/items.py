@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-from ssgovern.capabilities.consul.labels import LOCK_INDEX
 from ssgovern.capabilities.migrate.bridge import is_outage
 from ssgovern.capabilities.migrate.configuration import ItemCopier
 from ssgovern.capabilities.migrate.items import OldItem
@@ -22,6 +21,7 @@ from ssgovern.capabilities.sites.copies import origin_of
 from ssgovern.capabilities.sites.sides import THIS_SITE, selects
 from ssgovern.capabilities.sites.status import first_names
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
+from ssgovern.protocols.consul.labels import LOCK_INDEX
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.values import ConfigItem
 from ssgovern.sdk.rules.language.items import DocumentName

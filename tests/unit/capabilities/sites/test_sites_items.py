@@ -6,11 +6,11 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-from ssgovern.capabilities.consul.labels import FLAGS, LOCK_INDEX
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import NameFilter
 from ssgovern.capabilities.sites.items import HOME, SiteItems
 from ssgovern.errors import PermissionDeniedError
+from ssgovern.protocols.consul.labels import FLAGS, LOCK_INDEX
 
 
 class LabelledItems:

@@ -19,7 +19,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.consul.names import escaped, unescaped
 from ssgovern.capabilities.migrate.copies import (
     MARKS,
     SideInstance,
@@ -49,6 +48,7 @@ from ssgovern.capabilities.migrate.sides.side import (
 )
 from ssgovern.model import Instance, Status
 from ssgovern.model.instance import version_in
+from ssgovern.protocols.consul.names import escaped, unescaped
 
 LOCKS_WARNING = (
     "warning: Consul and ss-govern do not share locks or semaphores, so each can grant the same"

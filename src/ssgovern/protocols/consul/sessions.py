@@ -14,7 +14,9 @@ import uuid
 from collections.abc import Iterator
 
 from ssgovern import limits
-from ssgovern.capabilities.consul.calls import (
+from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.model import Reach, ServiceKey
+from ssgovern.protocols.consul.calls import (
     TRUE,
     BlockingQuery,
     ConsulCall,
@@ -24,14 +26,12 @@ from ssgovern.capabilities.consul.calls import (
     json_response,
     rejected,
 )
-from ssgovern.capabilities.consul.entries import NODE_CHECK, Json, index_of
-from ssgovern.capabilities.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
-from ssgovern.capabilities.consul.locks import DELETE, RELEASE, LockHolder
-from ssgovern.capabilities.consul.reads import agent_of
-from ssgovern.capabilities.consul.session_rights import CREATOR, SessionRights
-from ssgovern.capabilities.consul.settings import ConsulSettings
-from ssgovern.errors import InvalidArgumentError, NotFoundError
-from ssgovern.model import Reach, ServiceKey
+from ssgovern.protocols.consul.entries import NODE_CHECK, Json, index_of
+from ssgovern.protocols.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
+from ssgovern.protocols.consul.locks import DELETE, RELEASE, LockHolder
+from ssgovern.protocols.consul.reads import agent_of
+from ssgovern.protocols.consul.session_rights import CREATOR, SessionRights
+from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute
-from ssgovern.capabilities.consul.definitions import PASSING
-from ssgovern.capabilities.consul.entries import SAMPLE, ConsulEntry, Json, node_checks_of
-from ssgovern.capabilities.consul.reads import ServiceReads
+from ssgovern.protocols.consul.calls import ConsulCall, ConsulRoute
+from ssgovern.protocols.consul.definitions import PASSING
+from ssgovern.protocols.consul.entries import SAMPLE, ConsulEntry, Json, node_checks_of
+from ssgovern.protocols.consul.reads import ServiceReads
 from ssgovern.server.api.foreign.http import Response, json_bytes
 
 _HEALTH = SAMPLE.of_health() | {"Checks": SAMPLE.checks}

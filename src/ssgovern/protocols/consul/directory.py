@@ -13,9 +13,9 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TypeVar
 
-from ssgovern.capabilities.consul import limits, names
-from ssgovern.capabilities.consul.entries import ConsulEntry
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.protocols.consul import limits, names
+from ssgovern.protocols.consul.entries import ConsulEntry
 from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.wire.pb import model_pb2
 

@@ -7,10 +7,10 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 
-from ssgovern.capabilities.consul import limits
-from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned
-from ssgovern.capabilities.consul.filters import Predicate, compile_filter
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.protocols.consul import limits
+from ssgovern.protocols.consul.fields import parse_duration_ms, parse_unsigned
+from ssgovern.protocols.consul.filters import Predicate, compile_filter
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.http import (
     JSON,

@@ -15,23 +15,6 @@ from collections.abc import Callable
 from functools import partial
 from weakref import WeakValueDictionary
 
-from ssgovern.capabilities.consul import limits, names
-from ssgovern.capabilities.consul.definitions import (
-    AgentNode,
-    ConsulExtras,
-    Definition,
-    new_record,
-)
-from ssgovern.capabilities.consul.directory import NodeDirectory
-from ssgovern.capabilities.consul.entries import (
-    NO_REASON,
-    NODE_MAINTENANCE,
-    NODE_REASON,
-    REASON,
-    ConsulEntry,
-    node_maintenance,
-)
-from ssgovern.capabilities.consul.reads import ServiceReads
 from ssgovern.core.registry.entries import undecided
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -39,6 +22,23 @@ from ssgovern.errors import (
     OverloadedError,
     RevisionConflictError,
 )
+from ssgovern.protocols.consul import limits, names
+from ssgovern.protocols.consul.definitions import (
+    AgentNode,
+    ConsulExtras,
+    Definition,
+    new_record,
+)
+from ssgovern.protocols.consul.directory import NodeDirectory
+from ssgovern.protocols.consul.entries import (
+    NO_REASON,
+    NODE_MAINTENANCE,
+    NODE_REASON,
+    REASON,
+    ConsulEntry,
+    node_maintenance,
+)
+from ssgovern.protocols.consul.reads import ServiceReads
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime

@@ -14,7 +14,13 @@ from functools import partial
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, READ_SECRET, ItemsFor
-from ssgovern.capabilities.consul.calls import (
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    SsGovernError,
+    UnavailableError,
+)
+from ssgovern.protocols.consul.calls import (
     FALSE,
     TRUE,
     BlockingQuery,
@@ -27,16 +33,10 @@ from ssgovern.capabilities.consul.calls import (
     json_response,
     rejected,
 )
-from ssgovern.capabilities.consul.labels import FLAGS, LOCK_INDEX
-from ssgovern.capabilities.consul.locks import KeyState, KeyWrite
-from ssgovern.capabilities.consul.store import KeyStore, StoredKey, UnknownSessionError
-from ssgovern.capabilities.consul.transactions import WRITES, TransactionPlan, read_operations
-from ssgovern.errors import (
-    InvalidArgumentError,
-    LimitExceededError,
-    SsGovernError,
-    UnavailableError,
-)
+from ssgovern.protocols.consul.labels import FLAGS, LOCK_INDEX
+from ssgovern.protocols.consul.locks import KeyState, KeyWrite
+from ssgovern.protocols.consul.store import KeyStore, StoredKey, UnknownSessionError
+from ssgovern.protocols.consul.transactions import WRITES, TransactionPlan, read_operations
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
 

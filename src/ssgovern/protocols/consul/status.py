@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute, json_response
-from ssgovern.capabilities.consul.entries import Json, node_document
-from ssgovern.capabilities.consul.reads import agent_of
-from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.protocols.consul.calls import ConsulCall, ConsulRoute, json_response
+from ssgovern.protocols.consul.entries import Json, node_document
+from ssgovern.protocols.consul.reads import agent_of
+from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Request, Response
 from ssgovern.version import __version__

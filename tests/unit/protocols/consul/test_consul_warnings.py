@@ -9,8 +9,8 @@ import httpx
 import pytest
 from support.foreign import Served, with_protocols
 
-from ssgovern.capabilities.consul import CAPABILITY
 from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.protocols.consul import CAPABILITY
 from ssgovern.wire.pb import health_pb2
 
 INTENDED = {"Meta": {"unchecked": "true"}}

@@ -12,8 +12,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NoReturn, TypeAlias
 
-from ssgovern.capabilities.consul import limits
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.protocols.consul import limits
 
 Predicate: TypeAlias = Callable[[Mapping[str, object]], bool]
 

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.consul.doctor
-    import ssgovern.capabilities.consul.port
-    import ssgovern.capabilities.consul.settings
+    import ssgovern.protocols.consul.doctor
+    import ssgovern.protocols.consul.port
+    import ssgovern.protocols.consul.settings
 
-    here = ssgovern.capabilities.consul
+    here = ssgovern.protocols.consul
 else:
     here = LazyModule(__name__)
 

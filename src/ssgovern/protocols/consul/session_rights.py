@@ -7,9 +7,9 @@ those that its creator may write. A replaced token and a colleague's can therefo
 from __future__ import annotations
 
 from ssgovern.capabilities.configuration.items_for import PUBLISH
-from ssgovern.capabilities.consul import names
-from ssgovern.capabilities.consul.key_copy import KeyCopy
 from ssgovern.model import Demand, Reach, ServiceKey
+from ssgovern.protocols.consul import names
+from ssgovern.protocols.consul.key_copy import KeyCopy
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.service.access import Access
 from ssgovern.wire.pb import model_pb2

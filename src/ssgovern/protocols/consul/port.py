@@ -7,18 +7,18 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from ssgovern import limits
-from ssgovern.capabilities.consul.agent import AgentRoutes
-from ssgovern.capabilities.consul.calls import ConsulCall, ConsulHandler, rejected
-from ssgovern.capabilities.consul.catalog import CatalogRoutes
-from ssgovern.capabilities.consul.directory import NodeDirectory
-from ssgovern.capabilities.consul.kv import KeyRoutes
-from ssgovern.capabilities.consul.limits import CONSUL_TRANSACTION_BYTES_MAX
-from ssgovern.capabilities.consul.reads import ServiceReads
-from ssgovern.capabilities.consul.sessions import ConsulSessions, SessionRoutes
-from ssgovern.capabilities.consul.settings import ConsulSettings
-from ssgovern.capabilities.consul.status import StatusRoutes
-from ssgovern.capabilities.consul.store import KeyStore
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.protocols.consul.agent import AgentRoutes
+from ssgovern.protocols.consul.calls import ConsulCall, ConsulHandler, rejected
+from ssgovern.protocols.consul.catalog import CatalogRoutes
+from ssgovern.protocols.consul.directory import NodeDirectory
+from ssgovern.protocols.consul.kv import KeyRoutes
+from ssgovern.protocols.consul.limits import CONSUL_TRANSACTION_BYTES_MAX
+from ssgovern.protocols.consul.reads import ServiceReads
+from ssgovern.protocols.consul.sessions import ConsulSessions, SessionRoutes
+from ssgovern.protocols.consul.settings import ConsulSettings
+from ssgovern.protocols.consul.status import StatusRoutes
+from ssgovern.protocols.consul.store import KeyStore
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Dialect, Request, Response, Router, text_response

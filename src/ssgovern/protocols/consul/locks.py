@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.consul.entries import index_of
-from ssgovern.capabilities.consul.fields import parse_unsigned
-from ssgovern.capabilities.consul.labels import CREATE_INDEX, FLAGS, LOCK_INDEX, SESSION
+from ssgovern.protocols.consul.entries import index_of
+from ssgovern.protocols.consul.fields import parse_unsigned
+from ssgovern.protocols.consul.labels import CREATE_INDEX, FLAGS, LOCK_INDEX, SESSION
 
 _DELAY = "consul.lock-delay-ms"
 _BEHAVIOR = "consul.behavior"

@@ -19,21 +19,6 @@ from weakref import WeakValueDictionary
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import APPROVE, PUBLISH, ItemsFor
-from ssgovern.capabilities.consul import limits as consul_limits
-from ssgovern.capabilities.consul import locks, names
-from ssgovern.capabilities.consul.key_copy import KeyCopy
-from ssgovern.capabilities.consul.labels import SESSION
-from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite
-from ssgovern.capabilities.consul.session_rights import SessionRights
-from ssgovern.capabilities.consul.sessions import ConsulSessions, holder_of
-from ssgovern.capabilities.consul.settings import ConsulSettings
-from ssgovern.capabilities.consul.transactions import (
-    PENDING,
-    WRITES,
-    KeyOperation,
-    TransactionPlan,
-    decide_transaction,
-)
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
@@ -43,6 +28,21 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.protocols.consul import limits as consul_limits
+from ssgovern.protocols.consul import locks, names
+from ssgovern.protocols.consul.key_copy import KeyCopy
+from ssgovern.protocols.consul.labels import SESSION
+from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite
+from ssgovern.protocols.consul.session_rights import SessionRights
+from ssgovern.protocols.consul.sessions import ConsulSessions, holder_of
+from ssgovern.protocols.consul.settings import ConsulSettings
+from ssgovern.protocols.consul.transactions import (
+    PENDING,
+    WRITES,
+    KeyOperation,
+    TransactionPlan,
+    decide_transaction,
+)
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.configuration.content import type_of
 from ssgovern.sdk.configuration.limits import CONFIG_RELEASE_ITEMS_MAX

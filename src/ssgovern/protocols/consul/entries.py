@@ -13,8 +13,8 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import Any, TypeAlias
 
-from ssgovern.capabilities.consul import names
-from ssgovern.capabilities.consul.definitions import (
+from ssgovern.protocols.consul import names
+from ssgovern.protocols.consul.definitions import (
     CRITICAL,
     PASSING,
     STATES,
@@ -27,7 +27,7 @@ from ssgovern.capabilities.consul.definitions import (
     split_tags,
     weight_of,
 )
-from ssgovern.capabilities.consul.filters import ANY_KEY
+from ssgovern.protocols.consul.filters import ANY_KEY
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 

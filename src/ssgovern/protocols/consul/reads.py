@@ -13,9 +13,11 @@ from contextlib import suppress
 from functools import lru_cache, partial
 
 from ssgovern import limits
-from ssgovern.capabilities.consul import limits as consul_limits
-from ssgovern.capabilities.consul import names
-from ssgovern.capabilities.consul.calls import (
+from ssgovern.errors import UnavailableError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.protocols.consul import limits as consul_limits
+from ssgovern.protocols.consul import names
+from ssgovern.protocols.consul.calls import (
     BlockingQuery,
     ConsulCall,
     EqualQueries,
@@ -23,12 +25,10 @@ from ssgovern.capabilities.consul.calls import (
     cached,
     indexed,
 )
-from ssgovern.capabilities.consul.definitions import AgentNode, new_record
-from ssgovern.capabilities.consul.directory import NodeDirectory
-from ssgovern.capabilities.consul.entries import PROTOCOL, ConsulEntry, index_of
-from ssgovern.capabilities.consul.settings import ConsulSettings
-from ssgovern.errors import UnavailableError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.protocols.consul.definitions import AgentNode, new_record
+from ssgovern.protocols.consul.directory import NodeDirectory
+from ssgovern.protocols.consul.entries import PROTOCOL, ConsulEntry, index_of
+from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response
 from ssgovern.server.api.foreign.topic_cache import CachedServices, TopicCopy

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.consul.definitions import UNCHECKED
 from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
 from ssgovern.cli.output import counted
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.protocols.consul.definitions import UNCHECKED
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding
 

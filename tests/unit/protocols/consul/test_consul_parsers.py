@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.consul import definitions, names
-from ssgovern.capabilities.consul.definitions import AgentNode, ConsulExtras
-from ssgovern.capabilities.consul.entries import SAMPLE, ConsulEntry
-from ssgovern.capabilities.consul.fields import parse_duration_ms
-from ssgovern.capabilities.consul.filters import compile_filter
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.protocols.consul import definitions, names
+from ssgovern.protocols.consul.definitions import AgentNode, ConsulExtras
+from ssgovern.protocols.consul.entries import SAMPLE, ConsulEntry
+from ssgovern.protocols.consul.fields import parse_duration_ms
+from ssgovern.protocols.consul.filters import compile_filter
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 

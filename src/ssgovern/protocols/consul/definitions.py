@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.consul import names
-from ssgovern.capabilities.consul.fields import BodyFields, field_names, undecodable
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import why_uncallable
 from ssgovern.model.instance import version_in
+from ssgovern.protocols.consul import names
+from ssgovern.protocols.consul.fields import BodyFields, field_names, undecodable
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 

@@ -13,15 +13,19 @@ import logging
 from collections.abc import Callable
 from functools import partial
 
-from ssgovern.capabilities.consul import definitions
-from ssgovern.capabilities.consul.calls import (
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+)
+from ssgovern.protocols.consul import definitions
+from ssgovern.protocols.consul.calls import (
     TRUE,
     ConsulCall,
     ConsulRoute,
     json_response,
     rejected,
 )
-from ssgovern.capabilities.consul.definitions import (
+from ssgovern.protocols.consul.definitions import (
     CRITICAL,
     PASSING,
     WARNING,
@@ -29,8 +33,8 @@ from ssgovern.capabilities.consul.definitions import (
     ConsulExtras,
     Definition,
 )
-from ssgovern.capabilities.consul.directory import NodeDirectory
-from ssgovern.capabilities.consul.entries import (
+from ssgovern.protocols.consul.directory import NodeDirectory
+from ssgovern.protocols.consul.entries import (
     NO_REASON,
     NODE_CHECK,
     SAMPLE,
@@ -39,14 +43,10 @@ from ssgovern.capabilities.consul.entries import (
     node_checks_of,
     worst_status,
 )
-from ssgovern.capabilities.consul.fields import BodyFields
-from ssgovern.capabilities.consul.reads import ServiceReads, agent_of
-from ssgovern.capabilities.consul.registrations import Registrations
-from ssgovern.capabilities.consul.settings import ConsulSettings
-from ssgovern.errors import (
-    InvalidArgumentError,
-    NotFoundError,
-)
+from ssgovern.protocols.consul.fields import BodyFields
+from ssgovern.protocols.consul.reads import ServiceReads, agent_of
+from ssgovern.protocols.consul.registrations import Registrations
+from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Response, json_bytes, text_response
