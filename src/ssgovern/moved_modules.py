@@ -69,6 +69,7 @@ MOVED = {
     "capabilities.nacos": "protocols.nacos",
     "capabilities.eureka": "protocols.eureka",
     "capabilities.consul": "protocols.consul",
+    "capabilities.zookeeper": "protocols.zookeeper",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

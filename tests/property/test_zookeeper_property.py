@@ -8,11 +8,11 @@ from contextlib import suppress
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.zookeeper import wire
-from ssgovern.capabilities.zookeeper.documents import read_node, write_node
-from ssgovern.capabilities.zookeeper.paths import InstancePath, Layout, is_name
-from ssgovern.capabilities.zookeeper.settings import ZooKeeperSettings
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, RemoteProtocolError
+from ssgovern.protocols.zookeeper import wire
+from ssgovern.protocols.zookeeper.documents import read_node, write_node
+from ssgovern.protocols.zookeeper.paths import InstancePath, Layout, is_name
+from ssgovern.protocols.zookeeper.settings import ZooKeeperSettings
 from ssgovern.wire.pb import model_pb2
 
 LAYOUT = Layout(ZooKeeperSettings())

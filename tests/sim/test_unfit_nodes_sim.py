@@ -15,7 +15,7 @@ from support.foreign import ADMIN, GUARDED
 from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
-from ssgovern.capabilities.zookeeper import wire
+from ssgovern.protocols.zookeeper import wire
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.disk import UNLIMITED
 from ssgovern.sim.world.runtime import SimRuntime

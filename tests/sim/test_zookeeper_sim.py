@@ -11,8 +11,8 @@ from functools import partial
 
 import pytest
 
-from ssgovern.capabilities.zookeeper import wire
-from ssgovern.capabilities.zookeeper.wire import Code, Op
+from ssgovern.protocols.zookeeper import wire
+from ssgovern.protocols.zookeeper.wire import Code, Op
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.server import serve_protocols

@@ -25,9 +25,9 @@ from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
-from ssgovern.capabilities.zookeeper import limits, wire
-from ssgovern.capabilities.zookeeper.wire import Code, Op, WatchEvent
 from ssgovern.errors import RemoteProtocolError
+from ssgovern.protocols.zookeeper import limits, wire
+from ssgovern.protocols.zookeeper.wire import Code, Op, WatchEvent
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 PROVIDERS = "/dubbo/com.shop.Orders/providers"

@@ -11,10 +11,10 @@ from functools import lru_cache
 from typing import TypeAlias
 from urllib.parse import quote_plus, unquote_plus
 
-from ssgovern.capabilities.zookeeper.settings import ZooKeeperSettings
-from ssgovern.capabilities.zookeeper.wire import Code, RequestRefusedError
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.protocols.zookeeper.settings import ZooKeeperSettings
+from ssgovern.protocols.zookeeper.wire import Code, RequestRefusedError
 
 PROVIDERS, CONSUMERS = "providers", "consumers"
 METADATA_GROUP, CONFIG_GROUP = "dubbo-metadata", "zookeeper-config"

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
 
-from ssgovern.capabilities.zookeeper import limits
-from ssgovern.capabilities.zookeeper.wire import WatchEvent, notification
 from ssgovern.errors import LimitExceededError
+from ssgovern.protocols.zookeeper import limits
+from ssgovern.protocols.zookeeper.wire import WatchEvent, notification
 
 
 class WatchKind(Enum):

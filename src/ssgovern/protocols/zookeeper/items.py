@@ -16,17 +16,6 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
-from ssgovern.capabilities.zookeeper.folders import Children, with_children
-from ssgovern.capabilities.zookeeper.groups import ItemGroup, events_between, identity_of
-from ssgovern.capabilities.zookeeper.paths import CONFIG_GROUP
-from ssgovern.capabilities.zookeeper.watches import Watcher, WatchKind
-from ssgovern.capabilities.zookeeper.wire import (
-    ANY_VERSION,
-    Code,
-    RequestRefusedError,
-    WatchEvent,
-    Znode,
-)
 from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
@@ -34,6 +23,17 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.protocols.zookeeper.folders import Children, with_children
+from ssgovern.protocols.zookeeper.groups import ItemGroup, events_between, identity_of
+from ssgovern.protocols.zookeeper.paths import CONFIG_GROUP
+from ssgovern.protocols.zookeeper.watches import Watcher, WatchKind
+from ssgovern.protocols.zookeeper.wire import (
+    ANY_VERSION,
+    Code,
+    RequestRefusedError,
+    WatchEvent,
+    Znode,
+)
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller

@@ -12,15 +12,17 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.zookeeper import limits as zookeeper_limits
-from ssgovern.capabilities.zookeeper import wire
-from ssgovern.capabilities.zookeeper.documents import read_node
-from ssgovern.capabilities.zookeeper.folders import Children, InstanceFolders, with_children
-from ssgovern.capabilities.zookeeper.items import ItemNodes
-from ssgovern.capabilities.zookeeper.paths import FixedFolder, InstancePath, ItemPath, Layout
-from ssgovern.capabilities.zookeeper.sessions import ClientSession
-from ssgovern.capabilities.zookeeper.watches import Watcher, WatchKind
-from ssgovern.capabilities.zookeeper.wire import (
+from ssgovern.errors import LimitExceededError, PermissionDeniedError
+from ssgovern.model import ServiceKey
+from ssgovern.protocols.zookeeper import limits as zookeeper_limits
+from ssgovern.protocols.zookeeper import wire
+from ssgovern.protocols.zookeeper.documents import read_node
+from ssgovern.protocols.zookeeper.folders import Children, InstanceFolders, with_children
+from ssgovern.protocols.zookeeper.items import ItemNodes
+from ssgovern.protocols.zookeeper.paths import FixedFolder, InstancePath, ItemPath, Layout
+from ssgovern.protocols.zookeeper.sessions import ClientSession
+from ssgovern.protocols.zookeeper.watches import Watcher, WatchKind
+from ssgovern.protocols.zookeeper.wire import (
     ANY_VERSION,
     Code,
     Op,
@@ -29,8 +31,6 @@ from ssgovern.capabilities.zookeeper.wire import (
     WatchEvent,
     Znode,
 )
-from ssgovern.errors import LimitExceededError, PermissionDeniedError
-from ssgovern.model import ServiceKey
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime

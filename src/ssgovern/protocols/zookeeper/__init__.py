@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.zookeeper.port
-    import ssgovern.capabilities.zookeeper.settings
+    import ssgovern.protocols.zookeeper.port
+    import ssgovern.protocols.zookeeper.settings
 
-    here = ssgovern.capabilities.zookeeper
+    here = ssgovern.protocols.zookeeper
 else:
     here = LazyModule(__name__)
 

@@ -18,8 +18,6 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import lru_cache, partial
 
-from ssgovern.capabilities.zookeeper import limits
-from ssgovern.capabilities.zookeeper.folders import InstanceFolders
 from ssgovern.errors import (
     LimitExceededError,
     RevisionConflictError,
@@ -28,6 +26,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.protocols.zookeeper import limits
+from ssgovern.protocols.zookeeper.folders import InstanceFolders
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import Write, write_all
 from ssgovern.server.api.foreign.context import ProtocolContext

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.capabilities.configuration.items_for import READ
-from ssgovern.capabilities.zookeeper.paths import is_name
-from ssgovern.capabilities.zookeeper.wire import WatchEvent
 from ssgovern.model import ServiceKey
+from ssgovern.protocols.zookeeper.paths import is_name
+from ssgovern.protocols.zookeeper.wire import WatchEvent
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.derived import DerivedListing

@@ -14,17 +14,17 @@ from typing import Any
 from urllib.parse import quote, quote_plus, unquote_plus, urlsplit
 
 from ssgovern import limits
-from ssgovern.capabilities.zookeeper.paths import (
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model.hosts import without_brackets
+from ssgovern.model.instance import instance_id, version_in
+from ssgovern.protocols.zookeeper.paths import (
     CONSUMERS,
     NESTED,
     InstancePath,
     category_of,
     is_name,
 )
-from ssgovern.capabilities.zookeeper.wire import LONG, Znode
-from ssgovern.errors import InvalidArgumentError, LimitExceededError
-from ssgovern.model.hosts import without_brackets
-from ssgovern.model.instance import instance_id, version_in
+from ssgovern.protocols.zookeeper.wire import LONG, Znode
 from ssgovern.server.api.foreign.dubbo_weight import weight_for_dubbo
 from ssgovern.server.api.foreign.http import parse_json
 from ssgovern.wire.pb import model_pb2

@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from ssgovern.capabilities.zookeeper import limits
-from ssgovern.capabilities.zookeeper.connection import ZooKeeperConnection, ZooKeeperServer
-from ssgovern.capabilities.zookeeper.settings import ZooKeeperSettings
+from ssgovern.protocols.zookeeper import limits
+from ssgovern.protocols.zookeeper.connection import ZooKeeperConnection, ZooKeeperServer
+from ssgovern.protocols.zookeeper.settings import ZooKeeperSettings
 from ssgovern.server.node.lifecycle import RunContext
 
 

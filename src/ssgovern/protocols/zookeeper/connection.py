@@ -11,15 +11,6 @@ import logging
 from collections import deque
 from collections.abc import Coroutine
 
-from ssgovern.capabilities.zookeeper import limits, wire
-from ssgovern.capabilities.zookeeper.folders import InstanceFolders
-from ssgovern.capabilities.zookeeper.items import ItemNodes
-from ssgovern.capabilities.zookeeper.paths import Layout
-from ssgovern.capabilities.zookeeper.requests import Tree, TreeRequests
-from ssgovern.capabilities.zookeeper.sessions import ClientSession, session_id_of
-from ssgovern.capabilities.zookeeper.settings import ZooKeeperSettings
-from ssgovern.capabilities.zookeeper.watches import Watcher, WatchTable
-from ssgovern.capabilities.zookeeper.wire import Code, Op, RecordReader, RequestRefusedError
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -29,6 +20,15 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.protocols.zookeeper import limits, wire
+from ssgovern.protocols.zookeeper.folders import InstanceFolders
+from ssgovern.protocols.zookeeper.items import ItemNodes
+from ssgovern.protocols.zookeeper.paths import Layout
+from ssgovern.protocols.zookeeper.requests import Tree, TreeRequests
+from ssgovern.protocols.zookeeper.sessions import ClientSession, session_id_of
+from ssgovern.protocols.zookeeper.settings import ZooKeeperSettings
+from ssgovern.protocols.zookeeper.watches import Watcher, WatchTable
+from ssgovern.protocols.zookeeper.wire import Code, Op, RecordReader, RequestRefusedError
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import ConnectionLeases
 from ssgovern.server.api.foreign.context import ProtocolContext

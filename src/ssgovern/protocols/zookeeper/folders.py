@@ -11,12 +11,12 @@ from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from ssgovern.capabilities.zookeeper import wire
-from ssgovern.capabilities.zookeeper.documents import write_node
-from ssgovern.capabilities.zookeeper.paths import InstancePath, Layout
-from ssgovern.capabilities.zookeeper.watches import WatchTable
-from ssgovern.capabilities.zookeeper.wire import WatchEvent, Znode
 from ssgovern.model import ServiceKey
+from ssgovern.protocols.zookeeper import wire
+from ssgovern.protocols.zookeeper.documents import write_node
+from ssgovern.protocols.zookeeper.paths import InstancePath, Layout
+from ssgovern.protocols.zookeeper.watches import WatchTable
+from ssgovern.protocols.zookeeper.wire import WatchEvent, Znode
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.dubbo_interfaces import DubboInterfaces
