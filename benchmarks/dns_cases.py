@@ -13,7 +13,7 @@ from benchmarks.load import LoadError
 from benchmarks.ours import OurServer
 from benchmarks.protocol_cases import figure_of
 from benchmarks.report import Result
-from ssgovern.capabilities.dns.messages import INTERNET, SRV, wire_name
+from ssgovern.protocols.dns.messages import INTERNET, SRV, wire_name
 
 _SERVICES, _INSTANCES, _IN_FLIGHT = 200, 3, 32
 _WANTED = 15_000

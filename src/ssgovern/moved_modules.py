@@ -70,6 +70,7 @@ MOVED = {
     "capabilities.eureka": "protocols.eureka",
     "capabilities.consul": "protocols.consul",
     "capabilities.zookeeper": "protocols.zookeeper",
+    "capabilities.dns": "protocols.dns",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

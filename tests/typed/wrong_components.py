@@ -8,8 +8,8 @@ from __future__ import annotations
 from ssgovern_notes import here, log, native, service
 
 from ssgovern.capabilities.checks import metrics
-from ssgovern.capabilities.dns import port
 from ssgovern.capability import Capability
+from ssgovern.protocols.dns import port
 from ssgovern.protocols.eureka.settings import EurekaSettings
 
 

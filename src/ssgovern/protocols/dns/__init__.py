@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.dns.port
-    import ssgovern.capabilities.dns.settings
+    import ssgovern.protocols.dns.port
+    import ssgovern.protocols.dns.settings
 
-    here = ssgovern.capabilities.dns
+    here = ssgovern.protocols.dns
 else:
     here = LazyModule(__name__)
 

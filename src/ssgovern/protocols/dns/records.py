@@ -8,12 +8,12 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
 from itertools import accumulate
 
-from ssgovern.capabilities.dns import messages
-from ssgovern.capabilities.dns.messages import THE_QUESTION, record, wire_name
-from ssgovern.capabilities.dns.names import CONSUL, name_of
 from ssgovern.core.registry.entries import is_available
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import address_in
+from ssgovern.protocols.dns import messages
+from ssgovern.protocols.dns.messages import THE_QUESTION, record, wire_name
+from ssgovern.protocols.dns.names import CONSUL, name_of
 from ssgovern.server.api.foreign.http import parse_json
 from ssgovern.wire.pb import model_pb2
 

@@ -15,9 +15,9 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager
 from typing import Any, cast
 
-from ssgovern.capabilities.dns.messages import DnsQuery, Rcode, read_query
-from ssgovern.capabilities.dns.resolver import Resolver
-from ssgovern.capabilities.dns.settings import DnsSettings
+from ssgovern.protocols.dns.messages import DnsQuery, Rcode, read_query
+from ssgovern.protocols.dns.resolver import Resolver
+from ssgovern.protocols.dns.settings import DnsSettings
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.transport.listening import listen
 

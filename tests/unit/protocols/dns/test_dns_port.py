@@ -17,9 +17,9 @@ from support.foreign import GUARDED, Served, with_protocols
 from support.marks import sampled
 
 from ssgovern import Instance, Status
-from ssgovern.capabilities.dns import messages
-from ssgovern.capabilities.dns.names import meaning_of
-from ssgovern.capabilities.dns.records import records_of
+from ssgovern.protocols.dns import messages
+from ssgovern.protocols.dns.names import meaning_of
+from ssgovern.protocols.dns.records import records_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import model_pb2
 

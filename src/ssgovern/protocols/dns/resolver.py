@@ -15,10 +15,12 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.dns import messages
-from ssgovern.capabilities.dns.messages import THE_QUESTION, DnsQuery, Rcode
-from ssgovern.capabilities.dns.names import CONSUL, OURS, OtherName, ServiceName, meaning_of
-from ssgovern.capabilities.dns.records import (
+from ssgovern.errors import InvalidArgumentError, SsGovernError, UnauthenticatedError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.protocols.dns import messages
+from ssgovern.protocols.dns.messages import THE_QUESTION, DnsQuery, Rcode
+from ssgovern.protocols.dns.names import CONSUL, OURS, OtherName, ServiceName, meaning_of
+from ssgovern.protocols.dns.records import (
     RecordSet,
     address_record,
     records_of,
@@ -26,9 +28,7 @@ from ssgovern.capabilities.dns.records import (
     start_of_authority,
     type_of,
 )
-from ssgovern.capabilities.dns.settings import DnsSettings
-from ssgovern.errors import InvalidArgumentError, SsGovernError, UnauthenticatedError
-from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.protocols.dns.settings import DnsSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.own_shards import service_names
 from ssgovern.server.api.foreign.topic_cache import CachedServices
