@@ -21,8 +21,8 @@ from support.seata_clients import DATABASE, Client, connected  # type: ignore[im
 
 from benchmarks.contender import Place, on_cores, running
 from benchmarks.load import LoadError
-from ssgovern.capabilities.seata import wire
-from ssgovern.capabilities.seata.wire import Status, Type
+from ssgovern.protocols.seata import wire
+from ssgovern.protocols.seata.wire import Status, Type
 
 _PORT = 8091
 _CONNECTIONS, _AT_ONCE = 4, 128

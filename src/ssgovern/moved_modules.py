@@ -71,6 +71,7 @@ MOVED = {
     "capabilities.consul": "protocols.consul",
     "capabilities.zookeeper": "protocols.zookeeper",
     "capabilities.dns": "protocols.dns",
+    "capabilities.seata": "protocols.seata",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

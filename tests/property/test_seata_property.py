@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.seata import wire
 from ssgovern.errors import LimitExceededError, RemoteProtocolError
+from ssgovern.protocols.seata import wire
 
 FRAMES = st.tuples(
     st.sampled_from(wire.FrameKind), st.integers(-(2**31), 2**31 - 1), st.binary(max_size=20)

@@ -13,9 +13,9 @@ import pytest
 from support.seata_clients import DATABASE, Client, Order, connected, obey
 from support.simulated_nodes import run_node
 
-from ssgovern.capabilities.seata import wire
-from ssgovern.capabilities.seata.settings import SeataSettings
-from ssgovern.capabilities.seata.wire import Type
+from ssgovern.protocols.seata import wire
+from ssgovern.protocols.seata.settings import SeataSettings
+from ssgovern.protocols.seata.wire import Type
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager, closing, suppress
 from itertools import count
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.seata import wire
-from ssgovern.capabilities.seata.wire import BranchStatus, FrameKind, Status, Type
+from ssgovern.protocols.seata import wire
+from ssgovern.protocols.seata.wire import BranchStatus, FrameKind, Status, Type
 
 DATABASE = "jdbc:mysql://db/shop"
 _RESULTS = {2: "ss", 8: "b", 10: "b", 12: "q", 14: "", 16: "b", 18: "b", 22: "h"}

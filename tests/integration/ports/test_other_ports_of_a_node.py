@@ -18,7 +18,7 @@ from support.telemetry import Watched, now_ms
 from support.waiting import until, wait_until
 
 import ssgovern
-from ssgovern.capabilities.seata.wire import Type
+from ssgovern.protocols.seata.wire import Type
 from ssgovern.wire.pb import skywalking_pb2
 
 pytestmark = pytest.mark.stage("smoke")

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from ssgovern.capabilities.seata.settings import SeataSettings
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.hosts import Address, is_any, is_loopback, parse_address
+from ssgovern.protocols.seata.settings import SeataSettings
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.derived import DerivedContent, DerivedItem

@@ -17,12 +17,12 @@ from support.processes import NodeProcess
 from support.seata_clients import DATABASE, Client, connected, obey, read_response, request
 from support.waiting import wait_until
 
-from ssgovern.capabilities.seata import limits, wire
-from ssgovern.capabilities.seata.discovery import advertised
-from ssgovern.capabilities.seata.participants import result_of
-from ssgovern.capabilities.seata.settings import SeataSettings
-from ssgovern.capabilities.seata.wire import BranchStatus, Code, FrameKind, Status, Type
 from ssgovern.errors import ConfigError, UnavailableError
+from ssgovern.protocols.seata import limits, wire
+from ssgovern.protocols.seata.discovery import advertised
+from ssgovern.protocols.seata.participants import result_of
+from ssgovern.protocols.seata.settings import SeataSettings
+from ssgovern.protocols.seata.wire import BranchStatus, Code, FrameKind, Status, Type
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.server.node.config.load import load_config

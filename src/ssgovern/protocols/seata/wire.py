@@ -12,8 +12,8 @@ from enum import IntEnum
 from struct import Struct
 from typing import Any, NamedTuple
 
-from ssgovern.capabilities.seata import limits
 from ssgovern.errors import RemoteProtocolError
+from ssgovern.protocols.seata import limits
 from ssgovern.sdk.transactions.validation import check_size
 
 _HEAD = Struct(">2sBiHBBBi")

@@ -12,14 +12,14 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ssgovern.capabilities.seata import limits, wire
-from ssgovern.capabilities.seata.wire import BranchStatus, Code, Status, Type
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
 )
+from ssgovern.protocols.seata import limits, wire
+from ssgovern.protocols.seata.wire import BranchStatus, Code, Status, Type
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import is_xid, shard_of_domain, shard_of_id
 from ssgovern.sdk.transactions.limits import LOCK_WAIT_MS, TEXT_BYTES_MAX, TIMEOUT_MS_MAX

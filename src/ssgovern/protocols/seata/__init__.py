@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.seata.discovery
-    import ssgovern.capabilities.seata.doctor
-    import ssgovern.capabilities.seata.port
-    import ssgovern.capabilities.seata.settings
+    import ssgovern.protocols.seata.discovery
+    import ssgovern.protocols.seata.doctor
+    import ssgovern.protocols.seata.port
+    import ssgovern.protocols.seata.settings
 
-    here = ssgovern.capabilities.seata
+    here = ssgovern.protocols.seata
 else:
     here = LazyModule(__name__)
 

@@ -11,11 +11,11 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from ssgovern.capabilities.seata import limits, wire
-from ssgovern.capabilities.seata.requests import MODES, SeataClient
-from ssgovern.capabilities.seata.spellings import check_spellings
-from ssgovern.capabilities.seata.wire import BranchStatus, FrameKind, Type
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.protocols.seata import limits, wire
+from ssgovern.protocols.seata.requests import MODES, SeataClient
+from ssgovern.protocols.seata.spellings import check_spellings
+from ssgovern.protocols.seata.wire import BranchStatus, FrameKind, Type
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.limits import REQUEST_BYTES_MAX

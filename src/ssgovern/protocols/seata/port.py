@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-from ssgovern.capabilities.seata import discovery, limits
-from ssgovern.capabilities.seata.connection import SeataConnection, SeataServer
-from ssgovern.capabilities.seata.settings import SeataSettings
+from ssgovern.protocols.seata import discovery, limits
+from ssgovern.protocols.seata.connection import SeataConnection, SeataServer
+from ssgovern.protocols.seata.settings import SeataSettings
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import TRANSACTIONS
 from ssgovern.server.node.lifecycle import RunContext

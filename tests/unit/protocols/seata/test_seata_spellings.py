@@ -10,9 +10,9 @@ import pytest
 from support.foreign import Served, with_protocols
 from support.seata_clients import connected
 
-from ssgovern.capabilities.seata import CAPABILITY
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.protocols.seata import CAPABILITY
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.health.redaction import settings_of
 from ssgovern.wire.pb import health_pb2

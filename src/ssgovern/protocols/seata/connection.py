@@ -11,13 +11,13 @@ import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from ssgovern.capabilities.seata import limits, wire
-from ssgovern.capabilities.seata.participants import Participants
-from ssgovern.capabilities.seata.requests import ClientRequests, SeataClient, fitted, refusal
-from ssgovern.capabilities.seata.settings import SeataSettings
-from ssgovern.capabilities.seata.wire import FrameKind, Type
 from ssgovern.errors import RemoteProtocolError, Retry, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, instance_id
+from ssgovern.protocols.seata import limits, wire
+from ssgovern.protocols.seata.participants import Participants
+from ssgovern.protocols.seata.requests import ClientRequests, SeataClient, fitted, refusal
+from ssgovern.protocols.seata.settings import SeataSettings
+from ssgovern.protocols.seata.wire import FrameKind, Type
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import BEGIN, NO_ADDRESS, SERVE

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.seata.spellings import check_spellings
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.protocols.seata.spellings import check_spellings
 from ssgovern.server.health.findings import Finding
 
 
