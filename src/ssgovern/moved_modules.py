@@ -72,6 +72,7 @@ MOVED = {
     "capabilities.zookeeper": "protocols.zookeeper",
     "capabilities.dns": "protocols.dns",
     "capabilities.seata": "protocols.seata",
+    "capabilities.sentinel": "protocols.sentinel",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

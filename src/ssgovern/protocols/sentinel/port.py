@@ -11,12 +11,12 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from ipaddress import ip_network
 
-from ssgovern.capabilities.sentinel import limits
-from ssgovern.capabilities.sentinel.reading import FigureReader, Heartbeat
-from ssgovern.capabilities.sentinel.settings import SentinelSettings
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.hosts import Address, address_in, folded
+from ssgovern.protocols.sentinel import limits
+from ssgovern.protocols.sentinel.reading import FigureReader, Heartbeat
+from ssgovern.protocols.sentinel.settings import SentinelSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import (
     JSON,

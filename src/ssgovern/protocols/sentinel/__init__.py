@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.sentinel.port
-    import ssgovern.capabilities.sentinel.settings
+    import ssgovern.protocols.sentinel.port
+    import ssgovern.protocols.sentinel.settings
 
-    here = ssgovern.capabilities.sentinel
+    here = ssgovern.protocols.sentinel
 else:
     here = LazyModule(__name__)
 

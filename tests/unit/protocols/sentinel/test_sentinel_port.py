@@ -14,15 +14,15 @@ from support.foreign import GUARDED, Served, with_protocols
 from support.telemetry import NOW_MS, Stores, now_ms
 from support.waiting import until
 
-from ssgovern.capabilities.sentinel import limits
-from ssgovern.capabilities.sentinel.delivery import IntervalDelivery
-from ssgovern.capabilities.sentinel.figures import IntervalFigures
-from ssgovern.capabilities.sentinel.reading import FigureReader, Heartbeat
 from ssgovern.capabilities.telemetry.queries import RuleCountsQuery
 from ssgovern.capabilities.telemetry.rule_counts import INBOUND
 from ssgovern.errors import InvalidArgumentError, OverloadedError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import Address
+from ssgovern.protocols.sentinel import limits
+from ssgovern.protocols.sentinel.delivery import IntervalDelivery
+from ssgovern.protocols.sentinel.figures import IntervalFigures
+from ssgovern.protocols.sentinel.reading import FigureReader, Heartbeat
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 START_MS = NOW_MS // 10_000 * 10_000 - 60_000

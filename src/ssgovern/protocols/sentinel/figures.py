@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Container
 
-from ssgovern.capabilities.sentinel import limits
 from ssgovern.capabilities.telemetry.rule_counts import INBOUND, OTHER_RESOURCES, SENTINEL
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.protocols.sentinel import limits
 from ssgovern.wire.pb.telemetry_pb2 import ReportedRule
 
 _LINE = re.compile(r"([0-9]{1,15})\|([^|]*)((?:\|-?[0-9]{1,12}){5,8})(?:\|.*)?")

@@ -13,14 +13,14 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ssgovern.capabilities.sentinel import limits
-from ssgovern.capabilities.sentinel.delivery import IntervalDelivery
-from ssgovern.capabilities.sentinel.figures import IntervalFigures
 from ssgovern.capabilities.telemetry.exchange import NODE_REPORT_PATH
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import Address
+from ssgovern.protocols.sentinel import limits
+from ssgovern.protocols.sentinel.delivery import IntervalDelivery
+from ssgovern.protocols.sentinel.figures import IntervalFigures
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.codec import decode
