@@ -73,6 +73,7 @@ MOVED = {
     "capabilities.dns": "protocols.dns",
     "capabilities.seata": "protocols.seata",
     "capabilities.sentinel": "protocols.sentinel",
+    "capabilities.spring_config": "protocols.spring_config",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

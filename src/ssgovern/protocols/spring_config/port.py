@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from ssgovern.capabilities.configuration.cached_items import CachedItems
-from ssgovern.capabilities.spring_config.reading import EnvironmentReader
-from ssgovern.capabilities.spring_config.routes import SpringConfigRoutes
-from ssgovern.capabilities.spring_config.settings import SpringConfigSettings
-from ssgovern.capabilities.spring_config.watching import Watchers
+from ssgovern.protocols.spring_config.reading import EnvironmentReader
+from ssgovern.protocols.spring_config.routes import SpringConfigRoutes
+from ssgovern.protocols.spring_config.settings import SpringConfigSettings
+from ssgovern.protocols.spring_config.watching import Watchers
 from ssgovern.server.node.lifecycle import RunContext
 
 

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.spring_config.port
-    import ssgovern.capabilities.spring_config.settings
+    import ssgovern.protocols.spring_config.port
+    import ssgovern.protocols.spring_config.settings
 
-    here = ssgovern.capabilities.spring_config
+    here = ssgovern.protocols.spring_config
 else:
     here = LazyModule(__name__)
 

@@ -14,16 +14,16 @@ from http import HTTPStatus
 from pydantic import ValidationError
 
 from ssgovern.capabilities.configuration.content.spring_files import EXTENSIONS, MAIN_LABELS
-from ssgovern.capabilities.spring_config.precedence import DEFAULT_PROFILE, SHARED, UnservableError
-from ssgovern.capabilities.spring_config.reading import (
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP
+from ssgovern.protocols.spring_config.precedence import DEFAULT_PROFILE, SHARED, UnservableError
+from ssgovern.protocols.spring_config.reading import (
     Environment,
     EnvironmentQuery,
     EnvironmentReader,
     is_name,
 )
-from ssgovern.capabilities.spring_config.watching import Watch, Watchers, WatchRequest
-from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.model import DEFAULT_GROUP
+from ssgovern.protocols.spring_config.watching import Watch, Watchers, WatchRequest
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import (
     JSON,

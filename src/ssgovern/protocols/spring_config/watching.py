@@ -17,10 +17,10 @@ from pydantic import BaseModel, Field
 
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import READ
-from ssgovern.capabilities.spring_config import limits
-from ssgovern.capabilities.spring_config.reading import identity_of
 from ssgovern.model import ServiceKey
 from ssgovern.model.session import SESSION_ID_BYTES
+from ssgovern.protocols.spring_config import limits
+from ssgovern.protocols.spring_config.reading import identity_of
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext

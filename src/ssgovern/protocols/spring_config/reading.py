@@ -19,16 +19,16 @@ from ssgovern.capabilities.configuration.content.spring_files import (
 )
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.capabilities.configuration.validating.validation import hidden
-from ssgovern.capabilities.spring_config import limits
-from ssgovern.capabilities.spring_config.precedence import (
+from ssgovern.errors import InvalidArgumentError, UnavailableError
+from ssgovern.model import ServiceKey, check_name
+from ssgovern.protocols.spring_config import limits
+from ssgovern.protocols.spring_config.precedence import (
     Files,
     UnservableError,
     active_profiles,
     item_names,
     property_sources,
 )
-from ssgovern.errors import InvalidArgumentError, UnavailableError
-from ssgovern.model import ServiceKey, check_name
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.limits import CONFIG_INLINE_BYTES_MAX
 from ssgovern.sdk.configuration.values import ConfigVersion
