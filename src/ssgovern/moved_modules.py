@@ -74,6 +74,7 @@ MOVED = {
     "capabilities.seata": "protocols.seata",
     "capabilities.sentinel": "protocols.sentinel",
     "capabilities.spring_config": "protocols.spring_config",
+    "capabilities.polling": "protocols.polling",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -15,11 +15,11 @@ from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.capabilities.configuration.native import add_changes, published, step_response
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.validation import validate
-from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
+from ssgovern.protocols.polling.service import PollingService
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.connecting.retries import RetrySchedule

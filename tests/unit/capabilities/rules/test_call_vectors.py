@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.call_vectors import text_of_vectors
 
-from ssgovern.capabilities.polling import bodies
+from ssgovern.protocols.polling import bodies
 from ssgovern.sdk.rules.language.model import Match
 
 FILE = Path(__file__).parents[3] / "vectors" / "calls.json"

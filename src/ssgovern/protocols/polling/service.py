@@ -15,7 +15,7 @@ from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.polling.stand_in import StandIn
+    from ssgovern.protocols.polling.stand_in import StandIn
 
 
 class PollerKey(NamedTuple):

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 
 from ssgovern import limits
-from ssgovern.capabilities.polling import bodies
-from ssgovern.capabilities.polling.rendering import service_body
-from ssgovern.capabilities.polling.service import PollerKey, PollingService
-from ssgovern.capabilities.polling.stand_in import StandIn
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnavailableError
 from ssgovern.model import check_name, valid_key
+from ssgovern.protocols.polling import bodies
+from ssgovern.protocols.polling.rendering import service_body
+from ssgovern.protocols.polling.service import PollerKey, PollingService
+from ssgovern.protocols.polling.stand_in import StandIn
 from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Any
 
-from ssgovern.capabilities.polling import bodies
 from ssgovern.model import Instance
+from ssgovern.protocols.polling import bodies
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.client.following.balancer import lacks_only_health
 from ssgovern.sdk.rules.language import model

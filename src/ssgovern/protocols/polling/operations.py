@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from importlib import import_module
 
-from ssgovern.capabilities.polling import bodies
 from ssgovern.errors import ErrorCode
+from ssgovern.protocols.polling import bodies
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import FOLLOWING, Handle, Operation
@@ -14,7 +14,7 @@ from ssgovern.server.api.http.request import ApiRequest
 
 async def _follow(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     # Imported at the first request, so that a node starts without the SDK's rules.
-    handle: Handle = import_module("ssgovern.capabilities.polling.handler").follow
+    handle: Handle = import_module("ssgovern.protocols.polling.handler").follow
     return await handle(context, request)
 
 

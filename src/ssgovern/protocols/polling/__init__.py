@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.polling.operations
-    import ssgovern.capabilities.polling.service
+    import ssgovern.protocols.polling.operations
+    import ssgovern.protocols.polling.service
 
-    here = ssgovern.capabilities.polling
+    here = ssgovern.protocols.polling
 else:
     here = LazyModule(__name__)
 

@@ -12,8 +12,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from ssgovern import limits
-from ssgovern.capabilities.polling import bodies
-from ssgovern.capabilities.polling.rendering import service_body
 from ssgovern.errors import SsGovernError
 from ssgovern.gateway.agent.hosts import UnresolvedNames
 from ssgovern.gateway.agent.source import (
@@ -23,6 +21,8 @@ from ssgovern.gateway.agent.source import (
     SourceForm,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.protocols.polling import bodies
+from ssgovern.protocols.polling.rendering import service_body
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.audience import AudienceIdentity
