@@ -75,6 +75,7 @@ MOVED = {
     "capabilities.sentinel": "protocols.sentinel",
     "capabilities.spring_config": "protocols.spring_config",
     "capabilities.polling": "protocols.polling",
+    "capabilities.migrate": "bridges.migrate",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from support.marks import sampled
 
-from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance
-from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
+from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
+from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
 from ssgovern.model import Instance, Status
 
 HOLD_S, LAG_S = 10.0, 5.0

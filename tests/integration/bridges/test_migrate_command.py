@@ -29,16 +29,16 @@ from support.waiting import until
 
 import ssgovern.blocking
 from ssgovern import Instance
-from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
-from ssgovern.capabilities.migrate.mirror import Mirror, PutCopy
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.consul import ConsulSide
-from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
-from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
-from ssgovern.capabilities.migrate.sides.ours import OurSide
-from ssgovern.capabilities.migrate.sides.side import NameFilter, RegistrySide
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.copies import SideInstance, copy_of
+from ssgovern.bridges.migrate.mirror import Mirror, PutCopy
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.consul import ConsulSide
+from ssgovern.bridges.migrate.sides.eureka import EurekaSide
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.bridges.migrate.sides.nacos import NacosScope, NacosSide
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import NameFilter, RegistrySide
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.server.api.cluster_client import ClusterClient
 

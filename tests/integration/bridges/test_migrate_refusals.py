@@ -22,11 +22,11 @@ from support.processes import NodeProcess
 
 import ssgovern.blocking
 from ssgovern import Instance
-from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
-from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
-from ssgovern.capabilities.migrate.sides.ours import OurSide
-from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryDownError
+from ssgovern.bridges.migrate.copies import SideInstance, copy_of
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.bridges.migrate.sides.nacos import NacosScope, NacosSide
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import NameFilter, OldRegistryDownError
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.server.api.cluster_client import ClusterClient
 

@@ -10,6 +10,11 @@ from typing import Any, TypeVar
 
 import click
 
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.command import seconds_option
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.running import fail, repeat
+from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
 from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList, patiently
 from ssgovern.capabilities.kubernetes.credentials import find_access
 from ssgovern.capabilities.kubernetes.exporting import LABEL_VALUE, Exporter
@@ -23,11 +28,6 @@ from ssgovern.capabilities.kubernetes.syncing import (
     PersistentSide,
     WatchedLists,
 )
-from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.capabilities.migrate.command import seconds_option
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.running import fail, repeat
-from ssgovern.capabilities.migrate.sides.side import OldRegistryError, for_each
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped

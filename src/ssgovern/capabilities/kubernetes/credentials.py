@@ -18,7 +18,7 @@ from typing import Any
 
 import yaml  # type: ignore[import-untyped]
 
-from ssgovern.capabilities.migrate.sides.side import OldRegistryDownError
+from ssgovern.bridges.migrate.sides.side import OldRegistryDownError
 from ssgovern.errors import ConfigError
 from ssgovern.model import instance_id
 

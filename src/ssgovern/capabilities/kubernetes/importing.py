@@ -10,6 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
 from ssgovern.capabilities.kubernetes.objects import (
     EXPORTED_BY,
     IMPORT,
@@ -23,8 +25,6 @@ from ssgovern.capabilities.kubernetes.objects import (
     first_label,
     labels_of,
 )
-from ssgovern.capabilities.migrate.copies import SideInstance
-from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
 from ssgovern.model import Instance, Status
 
 

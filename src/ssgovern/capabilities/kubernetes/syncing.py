@@ -8,6 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from ssgovern.bridges.migrate.bridge import is_outage
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each
 from ssgovern.capabilities.kubernetes.api import KubeApi, KubeRefusedError, WatchedList
 from ssgovern.capabilities.kubernetes.exporting import Exporter, ObjectChange
 from ssgovern.capabilities.kubernetes.importing import ImportMirror, Imports
@@ -22,12 +28,6 @@ from ssgovern.capabilities.kubernetes.objects import (
     annotation_of,
     origin_of,
 )
-from ssgovern.capabilities.migrate.bridge import is_outage
-from ssgovern.capabilities.migrate.copies import SideInstance
-from ssgovern.capabilities.migrate.mirror import TargetTraits
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.ours import OurSide
-from ssgovern.capabilities.migrate.sides.side import FAILURES, NameFilter, for_each
 from ssgovern.cli.options import Target
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 import click
 
 from ssgovern import limits
-from ssgovern.capabilities.migrate.command import patterns_option, seconds_option
-from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.migrate.command import patterns_option, seconds_option
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.sites import status
 from ssgovern.capabilities.sites.link import LinkOptions, SiteLink, Switchboard, remove_report
 from ssgovern.capabilities.sites.sides import SiteReader, ThisSite

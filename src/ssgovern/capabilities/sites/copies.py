@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from ssgovern.capabilities.migrate.copies import (
+from ssgovern.bridges.migrate.copies import (
     DIGEST,
     MARKS,
     SideInstance,

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.capabilities.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.copies import SideInstance
 from ssgovern.model.copies import site_of
 
 

@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
-from ssgovern.capabilities.migrate.bridge import is_outage
-from ssgovern.capabilities.migrate.configuration import ItemCopier
-from ssgovern.capabilities.migrate.items import OldItem
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.migrate.bridge import is_outage
+from ssgovern.bridges.migrate.configuration import ItemCopier
+from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.rules.java.dubbo import MAPPING_GROUP
 from ssgovern.capabilities.sites.copies import origin_of
 from ssgovern.capabilities.sites.sides import THIS_SITE, selects

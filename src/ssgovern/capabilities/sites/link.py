@@ -11,12 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.capabilities.migrate.copies import SideInstance
-from ssgovern.capabilities.migrate.mirror import Mirror
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.running import repeat
-from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.mirror import Mirror
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.running import repeat
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.sites import copies, status
 from ssgovern.capabilities.sites.failover import Failover, SwitchCopies

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from ssgovern.capabilities.migrate.copies import DIGEST, ServiceAddress, SideInstance
-from ssgovern.capabilities.migrate.mirror import TargetTraits
-from ssgovern.capabilities.migrate.sides.ours import OurSide
-from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.migrate.copies import DIGEST, ServiceAddress, SideInstance
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.capabilities.sites import copies, status
 from ssgovern.cli.options import Target
 from ssgovern.errors import UnauthenticatedError

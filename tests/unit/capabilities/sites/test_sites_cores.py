@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
-from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
-from ssgovern.capabilities.migrate.sides.side import NameFilter
+from ssgovern.bridges.migrate.copies import SideInstance, copy_of
+from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
+from ssgovern.bridges.migrate.sides.side import NameFilter
 from ssgovern.capabilities.sites import copies
 from ssgovern.capabilities.sites.failover import Failover
 from ssgovern.capabilities.sites.items import merged_mapping

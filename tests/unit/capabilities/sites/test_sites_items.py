@@ -6,8 +6,8 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.side import NameFilter
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.side import NameFilter
 from ssgovern.capabilities.sites.items import HOME, SiteItems
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.protocols.consul.labels import FLAGS, LOCK_INDEX

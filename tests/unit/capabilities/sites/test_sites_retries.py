@@ -9,13 +9,13 @@ from typing import Any, cast
 
 import pytest
 
-from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.capabilities.migrate.configuration import ItemCopier
-from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
-from ssgovern.capabilities.migrate.items import OldItem
-from ssgovern.capabilities.migrate.mirror import Mirror, TargetTraits
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.side import NameFilter
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.configuration import ItemCopier
+from ssgovern.bridges.migrate.copies import SideInstance, copy_of
+from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.mirror import Mirror, TargetTraits
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.side import NameFilter
 from ssgovern.capabilities.sites.sides import OtherSite
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import Instance

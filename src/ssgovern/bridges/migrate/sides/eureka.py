@@ -13,15 +13,15 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.migrate.copies import (
+from ssgovern.bridges.migrate.copies import (
     SideInstance,
     metadata_for_export,
     with_our_port,
     with_their_port,
 )
-from ssgovern.capabilities.migrate.mirror import TargetTraits
-from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
-from ssgovern.capabilities.migrate.sides.shapes import (
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.sides.http import OldAnswer, OldRegistryHttp
+from ssgovern.bridges.migrate.sides.shapes import (
     OUR_WEIGHT_OF_ONE,
     number_in,
     object_in,
@@ -29,7 +29,7 @@ from ssgovern.capabilities.migrate.sides.shapes import (
     pairs_in,
     text_in,
 )
-from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryDownError, lost_among
+from ssgovern.bridges.migrate.sides.side import NameFilter, OldRegistryDownError, lost_among
 from ssgovern.model import Instance, Status
 from ssgovern.protocols.eureka.document import our_name, their_name
 

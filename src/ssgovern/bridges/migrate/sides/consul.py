@@ -19,17 +19,17 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.migrate.copies import (
+from ssgovern.bridges.migrate.copies import (
     MARKS,
     SideInstance,
     metadata_for_export,
     with_our_port,
     with_their_port,
 )
-from ssgovern.capabilities.migrate.items import OldItem
-from ssgovern.capabilities.migrate.mirror import TargetTraits
-from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
-from ssgovern.capabilities.migrate.sides.shapes import (
+from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.sides.http import OldAnswer, OldRegistryHttp
+from ssgovern.bridges.migrate.sides.shapes import (
     OUR_WEIGHT_OF_ONE,
     number_in,
     object_in,
@@ -39,7 +39,7 @@ from ssgovern.capabilities.migrate.sides.shapes import (
     unexpected,
     weight_in,
 )
-from ssgovern.capabilities.migrate.sides.side import (
+from ssgovern.bridges.migrate.sides.side import (
     NameFilter,
     OldRegistryDownError,
     OldRegistryError,

@@ -13,12 +13,12 @@ import click
 from click.core import ParameterSource
 
 from ssgovern import limits
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.running import BridgeOptions, OldRegistryLink, run_bridge
-from ssgovern.capabilities.migrate.sides.consul import LOCKS_WARNING, ConsulSide
-from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
-from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.capabilities.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.running import BridgeOptions, OldRegistryLink, run_bridge
+from ssgovern.bridges.migrate.sides.consul import LOCKS_WARNING, ConsulSide
+from ssgovern.bridges.migrate.sides.eureka import EurekaSide
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
 from ssgovern.cli.options import Target, client_command
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, check_name
 from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group

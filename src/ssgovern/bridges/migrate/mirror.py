@@ -14,7 +14,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.capabilities.migrate.copies import (
+from ssgovern.bridges.migrate.copies import (
     ServiceAddress,
     SideInstance,
     copy_of,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
-from ssgovern.capabilities.migrate.mirror import Mirror, PutCopy, RemoveCopy, TargetTraits
+from ssgovern.bridges.migrate.copies import SideInstance, copy_of
+from ssgovern.bridges.migrate.mirror import Mirror, PutCopy, RemoveCopy, TargetTraits
 from ssgovern.model import Instance
 
 

@@ -6,9 +6,9 @@ its next comparison, and by then each side may have granted the lock.
 
 from __future__ import annotations
 
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.consul import ConsulSide
-from ssgovern.capabilities.migrate.sides.side import FAILURES, for_each
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.consul import ConsulSide
+from ssgovern.bridges.migrate.sides.side import FAILURES, for_each
 from ssgovern.protocols.consul.labels import SESSION
 from ssgovern.protocols.consul.names import unescaped
 from ssgovern.sdk.configuration.configuration import Configuration

@@ -7,8 +7,8 @@ from datetime import datetime
 
 import click
 
-from ssgovern.capabilities.migrate.copies import SideInstance
-from ssgovern.capabilities.migrate.mirror import CopyChange, PutCopy
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.mirror import CopyChange, PutCopy
 from ssgovern.cli.output import print_json, visible
 from ssgovern.model import Status
 

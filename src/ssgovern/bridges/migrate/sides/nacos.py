@@ -19,11 +19,11 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from ssgovern.capabilities.migrate.copies import SideInstance, metadata_for_export
-from ssgovern.capabilities.migrate.items import OldItem
-from ssgovern.capabilities.migrate.mirror import TargetTraits
-from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
-from ssgovern.capabilities.migrate.sides.shapes import (
+from ssgovern.bridges.migrate.copies import SideInstance, metadata_for_export
+from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.sides.http import OldAnswer, OldRegistryHttp
+from ssgovern.bridges.migrate.sides.shapes import (
     OUR_WEIGHT_OF_ONE,
     number_in,
     object_in,
@@ -33,7 +33,7 @@ from ssgovern.capabilities.migrate.sides.shapes import (
     unexpected,
     weight_in,
 )
-from ssgovern.capabilities.migrate.sides.side import (
+from ssgovern.bridges.migrate.sides.side import (
     NameFilter,
     OldRegistryError,
     for_each,

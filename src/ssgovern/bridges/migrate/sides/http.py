@@ -19,7 +19,7 @@ from urllib.parse import quote, quote_plus, unquote, urlencode, urlsplit
 
 import httpx
 
-from ssgovern.capabilities.migrate.sides.side import OldRegistryDownError, OldRegistryError
+from ssgovern.bridges.migrate.sides.side import OldRegistryDownError, OldRegistryError
 from ssgovern.transport.causes import first_cause
 from ssgovern.version import __version__
 

@@ -10,15 +10,15 @@ from typing import NoReturn
 
 import click
 
-from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.capabilities.migrate.configuration import ItemCopier
-from ssgovern.capabilities.migrate.locks import LockComparison
-from ssgovern.capabilities.migrate.mirror import Mirror
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.consul import ConsulSide
-from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp
-from ssgovern.capabilities.migrate.sides.ours import OurSide
-from ssgovern.capabilities.migrate.sides.side import (
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.configuration import ItemCopier
+from ssgovern.bridges.migrate.locks import LockComparison
+from ssgovern.bridges.migrate.mirror import Mirror
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.consul import ConsulSide
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import (
     FAILURES,
     NameFilter,
     OldItemSource,

@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ssgovern.capabilities.migrate.copies import DIGEST, SideInstance
-from ssgovern.capabilities.migrate.mirror import TargetTraits
-from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.migrate.copies import DIGEST, SideInstance
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

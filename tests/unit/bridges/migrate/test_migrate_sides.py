@@ -18,10 +18,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.ports import free_port
 
-from ssgovern.capabilities.migrate.copies import MARKS, SideInstance, copy_of
-from ssgovern.capabilities.migrate.sides import consul, eureka, nacos
-from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.capabilities.migrate.sides.side import (
+from ssgovern.bridges.migrate.copies import MARKS, SideInstance, copy_of
+from ssgovern.bridges.migrate.sides import consul, eureka, nacos
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.bridges.migrate.sides.side import (
     NameFilter,
     OldRegistryDownError,
     OldRegistryError,

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.migrate.command
+    import ssgovern.bridges.migrate.command
 
-    here = ssgovern.capabilities.migrate
+    here = ssgovern.bridges.migrate
 else:
     here = LazyModule(__name__)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 
-from ssgovern.capabilities.migrate.bridge import is_outage
-from ssgovern.capabilities.migrate.items import ItemStep, OldItem, comment_for, step_for
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.side import FAILURES, NameFilter, OldItemSource, for_each
+from ssgovern.bridges.migrate.bridge import is_outage
+from ssgovern.bridges.migrate.items import ItemStep, OldItem, comment_for, step_for
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, OldItemSource, for_each
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

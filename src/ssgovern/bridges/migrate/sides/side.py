@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Protocol, TypeVar
 
-from ssgovern.capabilities.migrate.copies import SideInstance
-from ssgovern.capabilities.migrate.items import OldItem
-from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
 

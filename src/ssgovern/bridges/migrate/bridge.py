@@ -9,10 +9,10 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance
-from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy
-from ssgovern.capabilities.migrate.progress import BridgeProgress
-from ssgovern.capabilities.migrate.sides.side import (
+from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
+from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.side import (
     FAILURES,
     NameFilter,
     OldRegistryDownError,

@@ -10,7 +10,7 @@ import math
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.capabilities.migrate.sides.side import OldRegistryError
+from ssgovern.bridges.migrate.sides.side import OldRegistryError
 
 OUR_WEIGHT_OF_ONE = 100.0
 """The ss-govern weight that corresponds to a weight of 1 in Nacos, Consul and Spring."""

@@ -1,0 +1,1 @@
+"""The commands that keep copies in step with another system."""
