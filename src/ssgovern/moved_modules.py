@@ -76,6 +76,7 @@ MOVED = {
     "capabilities.spring_config": "protocols.spring_config",
     "capabilities.polling": "protocols.polling",
     "capabilities.migrate": "bridges.migrate",
+    "capabilities.kubernetes": "bridges.kubernetes",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

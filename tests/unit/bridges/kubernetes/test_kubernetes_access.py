@@ -14,9 +14,9 @@ import pytest
 from support.forked import run_forked
 from support.waiting import until
 
-from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList
-from ssgovern.capabilities.kubernetes.credentials import find_access
-from ssgovern.capabilities.kubernetes.objects import SERVICES
+from ssgovern.bridges.kubernetes.api import KubeApi, WatchedList
+from ssgovern.bridges.kubernetes.credentials import find_access
+from ssgovern.bridges.kubernetes.objects import SERVICES
 from ssgovern.errors import ConfigError
 
 KUBECONFIG = """

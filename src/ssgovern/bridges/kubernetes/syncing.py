@@ -8,16 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from ssgovern.bridges.migrate.bridge import is_outage
-from ssgovern.bridges.migrate.copies import SideInstance
-from ssgovern.bridges.migrate.mirror import TargetTraits
-from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.sides.ours import OurSide
-from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each
-from ssgovern.capabilities.kubernetes.api import KubeApi, KubeRefusedError, WatchedList
-from ssgovern.capabilities.kubernetes.exporting import Exporter, ObjectChange
-from ssgovern.capabilities.kubernetes.importing import ImportMirror, Imports
-from ssgovern.capabilities.kubernetes.objects import (
+from ssgovern.bridges.kubernetes.api import KubeApi, KubeRefusedError, WatchedList
+from ssgovern.bridges.kubernetes.exporting import Exporter, ObjectChange
+from ssgovern.bridges.kubernetes.importing import ImportMirror, Imports
+from ssgovern.bridges.kubernetes.objects import (
     IMPORT,
     PODS,
     SERVICE,
@@ -28,6 +22,12 @@ from ssgovern.capabilities.kubernetes.objects import (
     annotation_of,
     origin_of,
 )
+from ssgovern.bridges.migrate.bridge import is_outage
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each
 from ssgovern.cli.options import Target
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ssgovern.capabilities.kubernetes.objects import (
+from ssgovern.bridges.kubernetes.objects import (
     SERVICE,
     VERSION_LABELS,
     KubeObject,

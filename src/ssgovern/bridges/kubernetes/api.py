@@ -13,9 +13,9 @@ from typing import Any, NoReturn, TypeVar
 
 import httpx
 
+from ssgovern.bridges.kubernetes.credentials import KubeAccess
+from ssgovern.bridges.kubernetes.objects import PODS, KubeObject, ObjectKind, name_of
 from ssgovern.bridges.migrate.sides.side import OldRegistryDownError, OldRegistryError
-from ssgovern.capabilities.kubernetes.credentials import KubeAccess
-from ssgovern.capabilities.kubernetes.objects import PODS, KubeObject, ObjectKind, name_of
 from ssgovern.transport.causes import first_cause
 from ssgovern.version import __version__
 

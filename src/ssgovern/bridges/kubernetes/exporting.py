@@ -14,9 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
-from ssgovern.bridges.migrate.copies import SideInstance, is_portless
-from ssgovern.bridges.migrate.sides.side import NameFilter
-from ssgovern.capabilities.kubernetes.objects import (
+from ssgovern.bridges.kubernetes.objects import (
     EXPORTED_BY,
     SERVICE,
     SERVICE_ENTRIES,
@@ -29,6 +27,8 @@ from ssgovern.capabilities.kubernetes.objects import (
     labels_of,
     name_of,
 )
+from ssgovern.bridges.migrate.copies import SideInstance, is_portless
+from ssgovern.bridges.migrate.sides.side import NameFilter
 from ssgovern.model import Instance
 
 LABEL_VALUE = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)

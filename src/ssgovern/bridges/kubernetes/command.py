@@ -10,24 +10,24 @@ from typing import Any, TypeVar
 
 import click
 
-from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.bridges.migrate.command import seconds_option
-from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.running import fail, repeat
-from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
-from ssgovern.capabilities.kubernetes.api import KubeApi, WatchedList, patiently
-from ssgovern.capabilities.kubernetes.credentials import find_access
-from ssgovern.capabilities.kubernetes.exporting import LABEL_VALUE, Exporter
-from ssgovern.capabilities.kubernetes.importing import ImportMirror
-from ssgovern.capabilities.kubernetes.objects import DEPLOYMENTS, labels_of, origin_of
-from ssgovern.capabilities.kubernetes.scaling import deployment_of
-from ssgovern.capabilities.kubernetes.syncing import (
+from ssgovern.bridges.kubernetes.api import KubeApi, WatchedList, patiently
+from ssgovern.bridges.kubernetes.credentials import find_access
+from ssgovern.bridges.kubernetes.exporting import LABEL_VALUE, Exporter
+from ssgovern.bridges.kubernetes.importing import ImportMirror
+from ssgovern.bridges.kubernetes.objects import DEPLOYMENTS, labels_of, origin_of
+from ssgovern.bridges.kubernetes.scaling import deployment_of
+from ssgovern.bridges.kubernetes.syncing import (
     EVERY_SERVICE,
     Export,
     KubeSource,
     PersistentSide,
     WatchedLists,
 )
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.command import seconds_option
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.running import fail, repeat
+from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped

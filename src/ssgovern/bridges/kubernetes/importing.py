@@ -10,9 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ssgovern.bridges.migrate.copies import SideInstance
-from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
-from ssgovern.capabilities.kubernetes.objects import (
+from ssgovern.bridges.kubernetes.objects import (
     EXPORTED_BY,
     IMPORT,
     LANE_LABELS,
@@ -25,6 +23,8 @@ from ssgovern.capabilities.kubernetes.objects import (
     first_label,
     labels_of,
 )
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
 from ssgovern.model import Instance, Status
 
 

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.kubernetes.command
+    import ssgovern.bridges.kubernetes.command
 
-    here = ssgovern.capabilities.kubernetes
+    here = ssgovern.bridges.kubernetes
 else:
     here = LazyModule(__name__)
 
