@@ -77,6 +77,7 @@ MOVED = {
     "capabilities.polling": "protocols.polling",
     "capabilities.migrate": "bridges.migrate",
     "capabilities.kubernetes": "bridges.kubernetes",
+    "capabilities.sites": "bridges.sites",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -20,7 +20,7 @@ from support.waiting import wait_until
 from test_console_log_in import READER, Guarded, enter
 
 import ssgovern.blocking
-from ssgovern.capabilities.sites import status
+from ssgovern.bridges.sites import status
 
 RULE = """kind: alarm
 service: "*"

@@ -16,7 +16,7 @@ from test_console_log_in import ADMIN, READER, Guarded
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.capabilities.sites import status
+from ssgovern.bridges.sites import status
 from ssgovern.server.api.http.console.rendering import renderers
 from ssgovern.server.api.http.console.texts import LANGUAGES, Language
 

@@ -28,7 +28,7 @@ from support.processes import NodeProcess
 from support.waiting import now
 
 import ssgovern
-from ssgovern.capabilities.sites.status import linked_sites
+from ssgovern.bridges.sites.status import linked_sites
 from ssgovern.errors import NotFoundError
 from ssgovern.sdk.client.operating.access import AccessAdministration
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from ssgovern.bridges.sites.status import link_ages_s
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.capabilities.sites.status import link_ages_s
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.items import read_item, read_record, write_item
 from ssgovern.capabilities.telemetry.alarms.ledger import (

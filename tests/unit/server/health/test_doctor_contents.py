@@ -10,12 +10,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from support.health_reports import DAY_MS, NOW_MS
 
+from ssgovern.bridges.sites import doctor as sites
+from ssgovern.bridges.sites.status import LinkReport
 from ssgovern.capabilities.rollouts import doctor as rollouts
 from ssgovern.capabilities.rollouts.bodies import RolloutList
 from ssgovern.capabilities.rules import doctor as rules
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.capabilities.sites import doctor as sites
-from ssgovern.capabilities.sites.status import LinkReport
 from ssgovern.capabilities.transactions import doctor as transactions
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit
 from ssgovern.sdk.rules.language.items import DocumentName

@@ -17,11 +17,11 @@ from ssgovern.bridges.migrate.mirror import Mirror
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.running import repeat
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.sites import copies, status
+from ssgovern.bridges.sites.failover import Failover, SwitchCopies
+from ssgovern.bridges.sites.items import SiteItems
+from ssgovern.bridges.sites.sides import OtherSite, SiteReader, ThisSite, selects
 from ssgovern.capabilities.rules.lanes import LaneLabels
-from ssgovern.capabilities.sites import copies, status
-from ssgovern.capabilities.sites.failover import Failover, SwitchCopies
-from ssgovern.capabilities.sites.items import SiteItems
-from ssgovern.capabilities.sites.sides import OtherSite, SiteReader, ThisSite, selects
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted
 from ssgovern.errors import NotFoundError, SsGovernError

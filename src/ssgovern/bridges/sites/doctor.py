@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.sites.status import STALE_MS, linked_sites
+from ssgovern.bridges.sites.status import STALE_MS, linked_sites
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.server.health.findings import Finding, span
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter
-from ssgovern.capabilities.sites.items import HOME, SiteItems
+from ssgovern.bridges.sites.items import HOME, SiteItems
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.protocols.consul.labels import FLAGS, LOCK_INDEX
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from urllib.parse import urlencode
 
-from ssgovern.capabilities.sites import status
+from ssgovern.bridges.sites import status
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.console.calls import ConsoleCall

@@ -16,9 +16,9 @@ import click
 from ssgovern import limits
 from ssgovern.bridges.migrate.command import patterns_option, seconds_option
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
-from ssgovern.capabilities.sites import status
-from ssgovern.capabilities.sites.link import LinkOptions, SiteLink, Switchboard, remove_report
-from ssgovern.capabilities.sites.sides import SiteReader, ThisSite
+from ssgovern.bridges.sites import status
+from ssgovern.bridges.sites.link import LinkOptions, SiteLink, Switchboard, remove_report
+from ssgovern.bridges.sites.sides import SiteReader, ThisSite
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.sites.commands
-    import ssgovern.capabilities.sites.console
-    import ssgovern.capabilities.sites.doctor
+    import ssgovern.bridges.sites.commands
+    import ssgovern.bridges.sites.console
+    import ssgovern.bridges.sites.doctor
 
-    here = ssgovern.capabilities.sites
+    here = ssgovern.bridges.sites
 else:
     here = LazyModule(__name__)
 

@@ -16,7 +16,7 @@ from ssgovern.bridges.migrate.items import OldItem
 from ssgovern.bridges.migrate.mirror import Mirror, TargetTraits
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter
-from ssgovern.capabilities.sites.sides import OtherSite
+from ssgovern.bridges.sites.sides import OtherSite
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import Instance
 

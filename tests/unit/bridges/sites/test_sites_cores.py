@@ -10,11 +10,11 @@ import pytest
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
 from ssgovern.bridges.migrate.sides.side import NameFilter
-from ssgovern.capabilities.sites import copies
-from ssgovern.capabilities.sites.failover import Failover
-from ssgovern.capabilities.sites.items import merged_mapping
-from ssgovern.capabilities.sites.sides import ThisSite, selects
-from ssgovern.capabilities.sites.status import LinkedSite, LinkReport
+from ssgovern.bridges.sites import copies
+from ssgovern.bridges.sites.failover import Failover
+from ssgovern.bridges.sites.items import merged_mapping
+from ssgovern.bridges.sites.sides import ThisSite, selects
+from ssgovern.bridges.sites.status import LinkedSite, LinkReport
 from ssgovern.model import Instance, Status
 from ssgovern.model.health import HealthCheck
 

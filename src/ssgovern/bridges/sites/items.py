@@ -16,10 +16,10 @@ from ssgovern.bridges.migrate.configuration import ItemCopier
 from ssgovern.bridges.migrate.items import OldItem
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
+from ssgovern.bridges.sites.copies import origin_of
+from ssgovern.bridges.sites.sides import THIS_SITE, selects
+from ssgovern.bridges.sites.status import first_names
 from ssgovern.capabilities.rules.java.dubbo import MAPPING_GROUP
-from ssgovern.capabilities.sites.copies import origin_of
-from ssgovern.capabilities.sites.sides import THIS_SITE, selects
-from ssgovern.capabilities.sites.status import first_names
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.protocols.consul.labels import LOCK_INDEX
 from ssgovern.sdk.configuration.configuration import Configuration

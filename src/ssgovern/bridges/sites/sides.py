@@ -9,7 +9,7 @@ from ssgovern.bridges.migrate.copies import DIGEST, ServiceAddress, SideInstance
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
-from ssgovern.capabilities.sites import copies, status
+from ssgovern.bridges.sites import copies, status
 from ssgovern.cli.options import Target
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import ServiceKey, Status, valid_key

@@ -9,9 +9,9 @@ from ssgovern.model.names import LINK_REPORTS_GROUP
 from ssgovern.server.api.http.console.extensions import ConsoleExtension
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.sites.console.pages
+    import ssgovern.bridges.sites.console.pages
 
-    here = ssgovern.capabilities.sites.console
+    here = ssgovern.bridges.sites.console
 else:
     here = LazyModule(__name__)
 
