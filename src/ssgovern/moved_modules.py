@@ -78,6 +78,7 @@ MOVED = {
     "capabilities.migrate": "bridges.migrate",
     "capabilities.kubernetes": "bridges.kubernetes",
     "capabilities.sites": "bridges.sites",
+    "shop": "cli.demo.shop_services",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

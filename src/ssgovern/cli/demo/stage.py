@@ -53,7 +53,14 @@ class Stage:
             "UVICORN_PORT": str(port),
             "VERSION": version,
         }
-        arguments = f"ssgovern.shop.{name}:app", "--host", HOST, "--workers", "1", "--no-access-log"
+        arguments = (
+            f"ssgovern.cli.demo.shop_services.{name}:app",
+            "--host",
+            HOST,
+            "--workers",
+            "1",
+            "--no-access-log",
+        )
         log = self.directory / f"{title}.log"
         self.children[title] = Child(title, arguments, log, module="uvicorn", environ=environ)
         self.urls[title] = f"http://{HOST}:{port}"

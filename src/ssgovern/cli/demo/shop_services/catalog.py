@@ -11,7 +11,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 import ssgovern
-from ssgovern.shop.databases import database
+from ssgovern.cli.demo.shop_services.databases import database
 
 VERSION = os.environ.get("VERSION", "v1")
 PRODUCTS = [

@@ -16,7 +16,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 import ssgovern
-from ssgovern.shop.databases import database
+from ssgovern.cli.demo.shop_services.databases import database
 
 CARD_CENTS_MAX = 3000
 logger = logging.getLogger("payments")

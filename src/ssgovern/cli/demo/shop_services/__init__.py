@@ -7,5 +7,5 @@
 
 An order is a saga over the databases of catalog, payments and orders.
 No service contains an address, a retry or a limit: the demonstration publishes those in `rules/`.
-Run one with `UVICORN_PORT=8000 uvicorn ssgovern.shop.web:app`.
+Run one with `UVICORN_PORT=8000 uvicorn ssgovern.cli.demo.shop_services.web:app`.
 """

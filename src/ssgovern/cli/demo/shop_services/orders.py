@@ -17,7 +17,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 import ssgovern
-from ssgovern.shop.databases import database
+from ssgovern.cli.demo.shop_services.databases import database
 
 logger = logging.getLogger("orders")
 RATES = {"USD": 1.0, "EUR": 0.9}
