@@ -11,8 +11,8 @@ from random import Random
 
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.context import CURRENT, CallerIdentity
-from ssgovern.sdk.calls.counts import CallCounts, CallSpan
 from ssgovern.sdk.calls.guard import ServiceGuard
+from ssgovern.sdk.calls.records.counts import CallCounts, CallSpan
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.rules.language.model import RuleSet

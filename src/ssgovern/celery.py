@@ -13,9 +13,9 @@ from weakref import WeakKeyDictionary
 
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.context import CURRENT, opentelemetry_parent
-from ssgovern.sdk.calls.counts import TASK_METHOD
 from ssgovern.sdk.calls.governor import governor_of
 from ssgovern.sdk.calls.guard import Admission
+from ssgovern.sdk.calls.records.counts import TASK_METHOD
 from ssgovern.sdk.hooks.messages import (
     TRAVELLING,
     carried_by,

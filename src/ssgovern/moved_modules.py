@@ -79,6 +79,21 @@ MOVED = {
     "capabilities.kubernetes": "bridges.kubernetes",
     "capabilities.sites": "bridges.sites",
     "shop": "cli.demo.shop_services",
+    "sdk.calls.balancing": "sdk.calls.selection.balancing",
+    "sdk.calls.own_lanes": "sdk.calls.selection.own_lanes",
+    "sdk.calls.probing": "sdk.calls.selection.probing",
+    "sdk.calls.routing": "sdk.calls.selection.routing",
+    "sdk.calls.limited_request": "sdk.calls.limiters.limited_request",
+    "sdk.calls.limiting": "sdk.calls.limiters.limiting",
+    "sdk.calls.shared_limits": "sdk.calls.limiters.shared_limits",
+    "sdk.calls.waiting": "sdk.calls.limiters.waiting",
+    "sdk.calls.follower": "sdk.calls.subscriptions.follower",
+    "sdk.calls.following": "sdk.calls.subscriptions.following",
+    "sdk.calls.link": "sdk.calls.subscriptions.link",
+    "sdk.calls.pairing": "sdk.calls.subscriptions.pairing",
+    "sdk.calls.counts": "sdk.calls.records.counts",
+    "sdk.calls.spans": "sdk.calls.records.spans",
+    "sdk.calls.state": "sdk.calls.records.state",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

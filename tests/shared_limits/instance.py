@@ -17,7 +17,7 @@ import ssgovern
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
-from ssgovern.sdk.calls.waiting import wait
+from ssgovern.sdk.calls.limiters.waiting import wait
 from ssgovern.sdk.rules.language.request import PlainRequest
 
 ITEM = "@orders/ssg-rules.limit.yaml"

@@ -18,8 +18,8 @@ import pytest
 
 import ssgovern
 from ssgovern.errors import NotFoundError
-from ssgovern.sdk.calls.following import RuleFeed
 from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following import cache
 from ssgovern.sdk.rules.language.request import PlainRequest

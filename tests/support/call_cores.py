@@ -18,8 +18,8 @@ from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 from ssgovern.sdk.calls.context import CallerIdentity
-from ssgovern.sdk.calls.counts import CallCounts
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
+from ssgovern.sdk.calls.records.counts import CallCounts
 from ssgovern.sdk.calls.runtime import GovernorRuntime
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.rules.language.model import RuleDocument, RuleSet

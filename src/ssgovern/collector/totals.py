@@ -27,7 +27,7 @@ from ssgovern.collector.ingest.batch import (
     middle_s,
 )
 from ssgovern.collector.store.database import QueryScope, regex_of
-from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
+from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 
 _LOWEST, _HIGHEST = -10, 6
 BOUNDS_S = tuple(2.0**power for power in range(_LOWEST, _HIGHEST + 1))

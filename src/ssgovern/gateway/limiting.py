@@ -17,9 +17,9 @@ import grpc
 from ssgovern.gateway.compiling.model import SharedLimit
 from ssgovern.gateway.xds.encoding import message_class
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.limiters.limiting import Ticket
+from ssgovern.sdk.calls.limiters.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.sdk.calls.plans import counter_of
-from ssgovern.sdk.calls.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.sdk.client.base import RegistryBase
 
 _PACKAGE = "envoy.service.ratelimit.v3"

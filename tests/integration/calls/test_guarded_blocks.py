@@ -21,8 +21,8 @@ from support.waiting import until, wait_until
 import ssgovern
 from ssgovern.blocking import Registry
 from ssgovern.sdk.calls.context import CURRENT, CallContext, monotonic_s
-from ssgovern.sdk.calls.counts import REFUSED
 from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.records.counts import REFUSED
 
 
 def in_use(registry: Registry) -> int:

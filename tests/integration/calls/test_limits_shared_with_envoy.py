@@ -17,7 +17,7 @@ import ssgovern
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.gateway.limiting import SharedLimitService
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls import shared_limits
+from ssgovern.sdk.calls.limiters import shared_limits
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.model import RuleSet
 

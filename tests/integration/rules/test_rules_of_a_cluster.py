@@ -16,8 +16,8 @@ from support.waiting import until
 
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls.following import RuleFeed
 from ssgovern.sdk.calls.governor import Governor
+from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 ROUTE = "@orders/ssg-rules.route.yaml"

@@ -15,7 +15,7 @@ from typing import Any
 from wsgiref.util import setup_testing_defaults
 
 import ssgovern
-from ssgovern.sdk.calls.counts import CallCounts
+from ssgovern.sdk.calls.records.counts import CallCounts
 
 
 def hop(node: str, service: str, port: str, callee: str, otlp: str = "") -> None:

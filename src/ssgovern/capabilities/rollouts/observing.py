@@ -34,7 +34,7 @@ from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import Instance, ServiceKey
-from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
+from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 from ssgovern.server.api.cluster_client import ClusterClient
 
 T = TypeVar("T")

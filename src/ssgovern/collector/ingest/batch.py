@@ -18,7 +18,7 @@ from ssgovern.collector.ingest.metric_points import SentPoint
 from ssgovern.collector.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
-from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
+from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 
 INTERVAL_S = 10
 CELL_MIN, CELL_MAX = -320, 272

@@ -17,7 +17,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from ssgovern.collector.ingest.attributes import texts_of
 from ssgovern.collector.ingest.batch import service_name, short
 from ssgovern.model import instance_id
-from ssgovern.sdk.calls.counts import NOT_MODIFIED, STATUS_CLASSES
+from ssgovern.sdk.calls.records.counts import NOT_MODIFIED, STATUS_CLASSES
 from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
 
 SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5

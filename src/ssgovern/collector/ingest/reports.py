@@ -38,7 +38,7 @@ from ssgovern.collector.ingest.logs import LogFields, add_log
 from ssgovern.collector.ingest.samples import add_sample
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import check_name
-from ssgovern.sdk.calls import counts
+from ssgovern.sdk.calls.records import counts
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
 

@@ -19,7 +19,7 @@ from ssgovern.collector.ingest.conventions import (
 )
 from ssgovern.collector.ingest.span_table import SPAN_NUMBERS
 from ssgovern.compiled import twin
-from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
+from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 from ssgovern.wire.codec import decode
 from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView, SpanFieldsView

@@ -29,7 +29,7 @@ from ssgovern.gateway.xds.resources import ResourceKind
 from ssgovern.gateway.xds.server import AdsServer
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.names import parse_name
-from ssgovern.sdk.calls.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.telemetry.reporter import flush_reports_soon
 
 

@@ -20,7 +20,7 @@ from ssgovern.gateway.envoy.directory import AgentDirectory
 from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
 from ssgovern.gateway.envoy.trust import write_trust
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.enforcers.reports import reported_by
 from ssgovern.sdk.rules.language import roles

@@ -17,9 +17,9 @@ from ssgovern.gateway.agent.sidecar_resources import (
 from ssgovern.gateway.agent.steering import Composition, Steering
 from ssgovern.gateway.compiling.compiler import grpc_listener
 from ssgovern.gateway.xds.resources import keyed
-from ssgovern.sdk.calls.follower import FIRST_LIST_OF_HOST_S, FIRST_LIST_S
 from ssgovern.sdk.calls.names import parse_name
 from ssgovern.sdk.calls.outside import has_own
+from ssgovern.sdk.calls.subscriptions.follower import FIRST_LIST_OF_HOST_S, FIRST_LIST_S
 from ssgovern.sdk.rules.language.model import RuleSet
 
 NAMES_MAX = 2_000

@@ -17,9 +17,9 @@ from ssgovern.gateway.agent.hosts import HostNames, UnresolvedNames
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
-from ssgovern.sdk.calls.follower import RESUBSCRIBE_S
-from ssgovern.sdk.calls.following import RuleFeed
-from ssgovern.sdk.calls.pairing import RulePairing
+from ssgovern.sdk.calls.subscriptions.follower import RESUBSCRIBE_S
+from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
 from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch

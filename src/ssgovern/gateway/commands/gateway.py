@@ -30,7 +30,7 @@ from ssgovern.gateway.envoy.trust import write_trust
 from ssgovern.model import ServiceKey, check_key
 from ssgovern.model.hosts import network_in
 from ssgovern.runtime.container import describe_probe
-from ssgovern.sdk.calls.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.enforcers.reports import reported_by
 from ssgovern.sdk.rules.language.items import check_service

@@ -25,10 +25,10 @@ from ssgovern.gateway.xds.resources import ADS
 from ssgovern.model import Instance
 from ssgovern.model.hosts import Address, without_brackets
 from ssgovern.model.instance import version_of
-from ssgovern.sdk.calls.balancing import NEAR_INSTANCES_MIN, WARMUP_FLOOR, Upstream
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION, Destination
 from ssgovern.sdk.calls.refusal import CallRefusal
-from ssgovern.sdk.calls.routing import LaneMap
+from ssgovern.sdk.calls.selection.balancing import NEAR_INSTANCES_MIN, WARMUP_FLOOR, Upstream
+from ssgovern.sdk.calls.selection.routing import LaneMap
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import parse_address
 

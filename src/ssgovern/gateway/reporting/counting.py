@@ -17,7 +17,7 @@ from ssgovern.gateway.reporting.statistics import Abandoned, Hosts, Responses, c
 from ssgovern.model import Instance, instance_id
 from ssgovern.model.hosts import folded
 from ssgovern.model.instance import version_of
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.records.counts import (
     ABANDONED,
     ATTEMPT_SERIES_MAX,
     CALLEE_SIDE,
@@ -28,7 +28,7 @@ from ssgovern.sdk.calls.counts import (
     AttemptKey,
     SeriesKey,
 )
-from ssgovern.sdk.calls.state import CalledInstance
+from ssgovern.sdk.calls.records.state import CalledInstance
 from ssgovern.sdk.rules.limits import ROUTE_CHARS_MAX
 
 _K = TypeVar("_K")

@@ -29,9 +29,9 @@ from ssgovern.gateway.reporting.counting import Called, ProxyTally, routes_by_cl
 from ssgovern.gateway.reporting.rule_statistics import RuleStatistics
 from ssgovern.gateway.reporting.spans import call_span
 from ssgovern.sdk.calls.context import CallerIdentity
-from ssgovern.sdk.calls.counts import AttemptKey, CallCounts, CallSeries
-from ssgovern.sdk.calls.link import RegistryLink
-from ssgovern.sdk.calls.state import CalledInstance, GovernorState, ServedPlace
+from ssgovern.sdk.calls.records.counts import AttemptKey, CallCounts, CallSeries
+from ssgovern.sdk.calls.records.state import CalledInstance, GovernorState, ServedPlace
+from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.telemetry.reporter import configure_reporting, report_for
 
 _logger = logging.getLogger("ssgovern.reporter")

@@ -10,7 +10,7 @@ from math import floor, log2
 from typing import NamedTuple
 from urllib.parse import unquote, urlencode
 
-from ssgovern.sdk.calls.counts import CELLS_PER_DOUBLING
+from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 
 _WANTED = (
     r"^(vhost\.|http\.(gateway|inbound)\.).*stream_rq_([1-5]xx|304|retry|time|total)$"

@@ -17,7 +17,6 @@ from typing import Literal, Protocol
 
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.calls import context as contexts
-from ssgovern.sdk.calls.balancing import REFUSAL_MEMORY, Upstream, ZonedPool
 from ssgovern.sdk.calls.breaking import (
     NO_PERMIT,
     PROBE_PATIENCE_S,
@@ -26,7 +25,19 @@ from ssgovern.sdk.calls.breaking import (
     SlidingCount,
 )
 from ssgovern.sdk.calls.context import CURRENT, TraceParent
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts, LimitedRequest
+from ssgovern.sdk.calls.limiters.limiting import Ticket
+from ssgovern.sdk.calls.names import NameForm
+from ssgovern.sdk.calls.plans import (
+    ANYWHERE,
+    CallPlan,
+    Destination,
+    EntrancePlan,
+    LimitPlan,
+    RoutePlan,
+    lane_entered,
+)
+from ssgovern.sdk.calls.records.counts import (
     ABANDONED,
     CALLER_SIDE,
     CLOSED_STATUS,
@@ -38,23 +49,12 @@ from ssgovern.sdk.calls.counts import (
     SeriesKey,
     template_of,
 )
-from ssgovern.sdk.calls.limited_request import GovernedFacts, LimitedRequest
-from ssgovern.sdk.calls.limiting import Ticket
-from ssgovern.sdk.calls.names import NameForm
-from ssgovern.sdk.calls.plans import (
-    ANYWHERE,
-    CallPlan,
-    Destination,
-    EntrancePlan,
-    LimitPlan,
-    RoutePlan,
-    lane_entered,
-)
+from ssgovern.sdk.calls.records.spans import RELATED_CALLS_MAX, span_of_call
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
 from ssgovern.sdk.calls.retry_after import retry_after_s
-from ssgovern.sdk.calls.routing import LaneMap, Selection
 from ssgovern.sdk.calls.runtime import GovernorRuntime
-from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX, span_of_call
+from ssgovern.sdk.calls.selection.balancing import REFUSAL_MEMORY, Upstream, ZonedPool
+from ssgovern.sdk.calls.selection.routing import LaneMap, Selection
 from ssgovern.sdk.rules.language.matching import Predicate, always
 from ssgovern.sdk.rules.language.model import ConnectionPolicy
 

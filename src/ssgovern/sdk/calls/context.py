@@ -22,7 +22,7 @@ from urllib.parse import quote, unquote
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sdk.calls.spans import EndedCall
+from ssgovern.sdk.calls.records.spans import EndedCall
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.rules import limits as rule_limits
 

@@ -28,16 +28,16 @@ from ssgovern.sdk.calls.context import (
     CallerIdentity,
     monotonic_s,
 )
-from ssgovern.sdk.calls.counts import CallCounts
 from ssgovern.sdk.calls.fallbacks import fallback_names
-from ssgovern.sdk.calls.follower import ServiceFollower
 from ssgovern.sdk.calls.guard import ServiceGuard
-from ssgovern.sdk.calls.link import RegistryLink
 from ssgovern.sdk.calls.names import parse_name
-from ssgovern.sdk.calls.own_lanes import SERVING
-from ssgovern.sdk.calls.probing import LoopLag
+from ssgovern.sdk.calls.records.counts import CallCounts
+from ssgovern.sdk.calls.records.state import GovernorState, ServedPlace, loads_of, state_of
 from ssgovern.sdk.calls.runtime import GovernorRuntime
-from ssgovern.sdk.calls.state import GovernorState, ServedPlace, loads_of, state_of
+from ssgovern.sdk.calls.selection.own_lanes import SERVING
+from ssgovern.sdk.calls.selection.probing import LoopLag
+from ssgovern.sdk.calls.subscriptions.follower import ServiceFollower
+from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.calls.unknown import UnknownNames
 from ssgovern.sdk.client.capability import kept_with

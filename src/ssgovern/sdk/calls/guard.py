@@ -16,7 +16,17 @@ from ssgovern.sdk.calls.context import (
     read_caller,
     read_labels,
 )
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts, LimitedRequest
+from ssgovern.sdk.calls.limiters.limiting import RateLimiter, Ticket
+from ssgovern.sdk.calls.plans import (
+    EntrancePlan,
+    LimitPlan,
+    SharedLimiters,
+    lane_entered,
+    plan_entrances,
+    plan_limits,
+)
+from ssgovern.sdk.calls.records.counts import (
     ABANDONED,
     CALLEE_SIDE,
     OTHER,
@@ -26,19 +36,9 @@ from ssgovern.sdk.calls.counts import (
     SeriesKey,
     template_of,
 )
-from ssgovern.sdk.calls.limited_request import GovernedFacts, LimitedRequest
-from ssgovern.sdk.calls.limiting import RateLimiter, Ticket
-from ssgovern.sdk.calls.plans import (
-    EntrancePlan,
-    LimitPlan,
-    SharedLimiters,
-    lane_entered,
-    plan_entrances,
-    plan_limits,
-)
+from ssgovern.sdk.calls.records.spans import RELATED, span_of_call
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.runtime import GovernorRuntime
-from ssgovern.sdk.calls.spans import RELATED, span_of_call
 from ssgovern.sdk.rules.language.model import NO_RULES, CannedAnswer, RuleSet
 
 _TOO_LATE = CannedAnswer(status=504)

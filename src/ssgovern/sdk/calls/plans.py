@@ -17,7 +17,7 @@ from math import inf
 from typing import NamedTuple
 
 from ssgovern.sdk.calls.breaking import statuses_of
-from ssgovern.sdk.calls.limiting import Bulkhead, Limiter, RateLimiter
+from ssgovern.sdk.calls.limiters.limiting import Bulkhead, Limiter, RateLimiter
 from ssgovern.sdk.calls.outside import NO_RETRY
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
 from ssgovern.sdk.calls.runtime import GovernorRuntime

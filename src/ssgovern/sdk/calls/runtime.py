@@ -11,7 +11,7 @@ from random import Random
 from threading import RLock
 
 from ssgovern.sdk.calls.context import ANONYMOUS, CallerIdentity
-from ssgovern.sdk.calls.counts import CallCounts
+from ssgovern.sdk.calls.records.counts import CallCounts
 
 
 @dataclass(slots=True, kw_only=True)

@@ -20,19 +20,19 @@ from weakref import WeakValueDictionary
 
 from ssgovern.model import Instance
 from ssgovern.sdk.calls import plans
-from ssgovern.sdk.calls.balancing import Upstream, ZonedPool
 from ssgovern.sdk.calls.breaking import BreakerGroup, Circuit, SlidingCount
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.context import CURRENT
-from ssgovern.sdk.calls.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
-from ssgovern.sdk.calls.limited_request import LOG_EVERY_S, GovernedFacts
-from ssgovern.sdk.calls.limiting import RateLimiter
+from ssgovern.sdk.calls.limiters.limited_request import LOG_EVERY_S, GovernedFacts
+from ssgovern.sdk.calls.limiters.limiting import RateLimiter
 from ssgovern.sdk.calls.names import NameForm
 from ssgovern.sdk.calls.outside import for_outside, has_own
 from ssgovern.sdk.calls.plans import CallPlan, Destination
+from ssgovern.sdk.calls.records.counts import ABANDONED, CALLER_SIDE, NO_ANSWER, STATUS_CLASSES
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
-from ssgovern.sdk.calls.routing import LaneMap, Selection
 from ssgovern.sdk.calls.runtime import GovernorRuntime
+from ssgovern.sdk.calls.selection.balancing import Upstream, ZonedPool
+from ssgovern.sdk.calls.selection.routing import LaneMap, Selection
 from ssgovern.sdk.calls.warnings import standing_in
 from ssgovern.sdk.rules.language.matching import Predicate
 from ssgovern.sdk.rules.language.model import NO_RULES, BreakerRule, RuleSet

@@ -19,8 +19,8 @@ from functools import partial
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.calls.context import monotonic_s
-from ssgovern.sdk.calls.link import RegistryLink
 from ssgovern.sdk.calls.names import GROUP_SEPARATOR, CalledName, parse_name
+from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules import limits
 

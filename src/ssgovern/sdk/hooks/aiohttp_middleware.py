@@ -25,8 +25,8 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.aiohttp_connector import limit_idle_time
 from ssgovern.sdk.hooks.attempts import AsyncAttempts
 from ssgovern.sdk.hooks.deadlines import TaskDeadlines

@@ -17,9 +17,9 @@ from ssgovern.sdk.calls.context import (
     note_raised,
 )
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
-from ssgovern.sdk.calls.limited_request import GovernedFacts
+from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts
+from ssgovern.sdk.calls.limiters.waiting import wait
 from ssgovern.sdk.calls.refusal import CallRefusal
-from ssgovern.sdk.calls.waiting import wait
 from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
 from ssgovern.sdk.hooks.forwarded import TrustedProxies

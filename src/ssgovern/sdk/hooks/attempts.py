@@ -18,14 +18,14 @@ from collections.abc import Mapping
 
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.fallbacks import fallback_named
 from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
 from ssgovern.sdk.calls.names import services_by_host
 from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.calls.unknown import GATEWAY_STATUSES
-from ssgovern.sdk.calls.waiting import wait, wait_blocking
 from ssgovern.sdk.hooks.exchange import (
     AnyRegistry,
     AsyncExchange,

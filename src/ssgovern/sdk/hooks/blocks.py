@@ -19,9 +19,9 @@ from ssgovern.model import check_name
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 from ssgovern.sdk.calls.fallbacks import fallback_named
 from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
 from ssgovern.sdk.calls.names import BLOCK, parse_name
 from ssgovern.sdk.calls.refusal import CallRefusal
-from ssgovern.sdk.calls.waiting import wait, wait_blocking
 from ssgovern.sdk.hooks.exchange import AnyRegistry
 from ssgovern.sdk.hooks.facts import LazyFacts
 

@@ -15,8 +15,8 @@ from ssgovern.sdk.rules.language.model import CannedAnswer
 if TYPE_CHECKING:
     from ssgovern import blocking
     from ssgovern.errors import SsGovernError
-    from ssgovern.sdk.calls.balancing import Upstream
     from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+    from ssgovern.sdk.calls.selection.balancing import Upstream
     from ssgovern.sdk.calls.target import CallTarget
     from ssgovern.sdk.client.registry import Registry
 

@@ -13,8 +13,8 @@ from types import ModuleType
 from typing import Any
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
     SMALL_BODY_BYTES,

@@ -16,7 +16,7 @@ from operator import methodcaller
 from types import ModuleType
 from typing import Any
 
-from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.pools import InstancePool, InstancePools
 from ssgovern.sdk.hooks.proxies import warn_of_proxy
 from ssgovern.sdk.rules.language.model import ConnectionPolicy

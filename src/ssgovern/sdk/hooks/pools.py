@@ -18,7 +18,7 @@ from collections.abc import Callable, Container
 from contextvars import Context
 from typing import Any, Generic, TypeVar
 
-from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.rules.language.model import ConnectionPolicy
 

@@ -19,8 +19,8 @@ from requests.utils import DEFAULT_CA_BUNDLE_PATH, select_proxy
 from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.attempts import BlockingAttempts
 from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,

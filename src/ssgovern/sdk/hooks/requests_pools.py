@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 import urllib3
 from requests.adapters import DEFAULT_POOLSIZE, HTTPAdapter
 
-from ssgovern.sdk.calls.balancing import Upstream
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.rules.language.model import ConnectionPolicy
 
 

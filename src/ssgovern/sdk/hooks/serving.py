@@ -10,7 +10,7 @@ from typing import Any, TypedDict, cast
 
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.calls.governor import Governor, governor_of, is_offline
-from ssgovern.sdk.calls.state import ServedPlace
+from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.client.connecting.credentials import TokenSource
 from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.sdk.client.registering.listening import listening_sockets

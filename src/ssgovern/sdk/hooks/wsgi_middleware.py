@@ -15,8 +15,8 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern.sdk.calls.context import CARRIED, CURRENT, opentelemetry_parent
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
+from ssgovern.sdk.calls.limiters.waiting import wait_blocking
 from ssgovern.sdk.calls.refusal import CallRefusal
-from ssgovern.sdk.calls.waiting import wait_blocking
 from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, header_text
 from ssgovern.sdk.hooks.forwarded import TrustedProxies

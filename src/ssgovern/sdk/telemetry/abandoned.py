@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.records.counts import (
     ABANDONED,
     CELLS_PER_DOUBLING,
     NO_ANSWER,

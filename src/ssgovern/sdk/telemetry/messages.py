@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal, NamedTuple
 
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
     NO_ANSWER,
     REFUSED,
@@ -16,7 +16,7 @@ from ssgovern.sdk.calls.counts import (
     CallSeries,
     CallSpan,
 )
-from ssgovern.sdk.calls.state import CalledInstance
+from ssgovern.sdk.calls.records.state import CalledInstance
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _SERVER, _CLIENT, _CONSUMER = 2, 3, 5

@@ -13,7 +13,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.calls.records.counts import CallSpan
 from ssgovern.sdk.telemetry import limits, messages
 from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement
 from ssgovern.wire.pb import telemetry_pb2 as pb

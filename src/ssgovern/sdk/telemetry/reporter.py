@@ -18,7 +18,7 @@ import time
 from random import Random
 
 from ssgovern.runtime.threads import NativeThread, wait_for
-from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.logs import LogFilter, LogTap

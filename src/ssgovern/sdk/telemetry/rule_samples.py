@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
     CELLS_PER_DOUBLING,
     REFUSED,
@@ -13,7 +13,7 @@ from ssgovern.sdk.calls.counts import (
     SWITCHED,
     CallSeries,
 )
-from ssgovern.sdk.calls.state import GovernorState
+from ssgovern.sdk.calls.records.state import GovernorState
 from ssgovern.sdk.telemetry.messages import Measurement
 
 ZEROS_S = 60.0

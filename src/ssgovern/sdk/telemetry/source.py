@@ -16,15 +16,15 @@ from typing import Protocol
 
 from ssgovern.model import instance_id
 from ssgovern.sdk.calls.context import CallerIdentity
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
     OTHER,
     CallCounts,
     CallSeries,
     CallSpan,
 )
-from ssgovern.sdk.calls.link import RegistryLink
-from ssgovern.sdk.calls.state import GovernorState, ServedPlace
+from ssgovern.sdk.calls.records.state import GovernorState, ServedPlace
+from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry import limits
 from ssgovern.sdk.telemetry.abandoned import AbandonedCalls

@@ -17,7 +17,7 @@ from ssgovern.sdk.calls.context import (
     opentelemetry_parent,
 )
 from ssgovern.sdk.calls.context import CallOutcome as CallOutcome
-from ssgovern.sdk.calls.own_lanes import own_lanes, wait_for_lane_rules
+from ssgovern.sdk.calls.selection.own_lanes import own_lanes, wait_for_lane_rules
 from ssgovern.sdk.client.capability import CapabilityClient
 
 

@@ -23,10 +23,10 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.errors import InvalidArgumentError, OverloadedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls import following
-from ssgovern.sdk.calls.following import RuleFeed
 from ssgovern.sdk.calls.governor import Governor
-from ssgovern.sdk.calls.pairing import HOLD_S
+from ssgovern.sdk.calls.subscriptions import following
+from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.pairing import HOLD_S
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.configuration.review import reviewed

@@ -14,8 +14,8 @@ from support.call_cores import Ruled
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern.capabilities.telemetry import queries as q
-from ssgovern.sdk.calls.counts import ABANDONED
-from ssgovern.sdk.calls.state import state_of
+from ssgovern.sdk.calls.records.counts import ABANDONED
+from ssgovern.sdk.calls.records.state import state_of
 from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
 from ssgovern.sdk.telemetry.messages import CallKind, standing_of
 

@@ -24,7 +24,7 @@ from ssgovern.sdk.calls.context import (
     lane,
     time_left,
 )
-from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.calls.records.counts import CallSpan
 from ssgovern.sdk.rules import limits
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"

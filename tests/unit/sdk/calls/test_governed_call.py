@@ -10,9 +10,9 @@ import pytest
 from support.call_cores import Ruled, instance
 
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SwitchedOffError
-from ssgovern.sdk.calls import counts
 from ssgovern.sdk.calls.context import CURRENT
-from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.calls.records import counts
+from ssgovern.sdk.calls.records.counts import CallSpan
 from ssgovern.sdk.rules import limits
 
 NO_EJECTION = "{never-more-than: 0%}"

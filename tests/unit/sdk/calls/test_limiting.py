@@ -18,10 +18,10 @@ from support.call_cores import Ruled, plant
 
 from ssgovern.errors import CallLimitedError
 from ssgovern.sdk.calls.guard import Admission
-from ssgovern.sdk.calls.limited_request import LimitedRequest
-from ssgovern.sdk.calls.limiting import Bulkhead, RateLimiter
-from ssgovern.sdk.calls.probing import LoopLag
-from ssgovern.sdk.calls.waiting import wait, wait_blocking
+from ssgovern.sdk.calls.limiters.limited_request import LimitedRequest
+from ssgovern.sdk.calls.limiters.limiting import Bulkhead, RateLimiter
+from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
+from ssgovern.sdk.calls.selection.probing import LoopLag
 from ssgovern.sdk.rules import limits
 
 SEEDS = 15

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from support.call_cores import Ruled
 from support.ports import free_port
 
-from ssgovern.sdk.calls.counts import (
+from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
     CALLER_SIDE,
     REFUSED,

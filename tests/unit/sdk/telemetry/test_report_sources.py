@@ -19,9 +19,9 @@ from support.call_cores import Ruled
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.context import CURRENT
-from ssgovern.sdk.calls.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
-from ssgovern.sdk.calls.spans import RELATED_CALLS_MAX
-from ssgovern.sdk.calls.state import GovernorState, OpenBreaker
+from ssgovern.sdk.calls.records.counts import CALLEE_SIDE, REFUSED, CallSeries, CallSpan
+from ssgovern.sdk.calls.records.spans import RELATED_CALLS_MAX
+from ssgovern.sdk.calls.records.state import GovernorState, OpenBreaker
 from ssgovern.sdk.hooks.wsgi_middleware import serve
 from ssgovern.sdk.telemetry.logs import LogTap
 from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler

@@ -17,7 +17,7 @@ from support.waiting import now, until
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
 from ssgovern.sdk.calls.context import CURRENT, CallContext
-from ssgovern.sdk.calls.counts import CallSpan
+from ssgovern.sdk.calls.records.counts import CallSpan
 from ssgovern.sdk.telemetry.messages import add_span
 from ssgovern.sdk.transactions.ids import shard_of_id
 from ssgovern.wire.pb import transactions_pb2 as pb

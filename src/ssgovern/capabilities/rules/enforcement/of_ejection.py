@@ -12,10 +12,10 @@ from collections.abc import Sequence
 
 from ssgovern.capabilities.rules.checking.warnings import labels_text
 from ssgovern.model import Instance
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.plans import Destination
 from ssgovern.sdk.calls.refusal import CallRefusal
-from ssgovern.sdk.calls.routing import LaneMap
+from ssgovern.sdk.calls.selection.balancing import Upstream
+from ssgovern.sdk.calls.selection.routing import LaneMap
 from ssgovern.sdk.rules.language.model import ALWAYS, BreakerRule, Labels, RuleSet
 
 

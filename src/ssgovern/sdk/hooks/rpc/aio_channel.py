@@ -12,9 +12,9 @@ import grpc
 from grpc import aio
 
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.attempts import AsyncAttempts
 from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,

@@ -15,8 +15,8 @@ from typing import Any, Self
 
 import grpc
 
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.attempts import BlockingAttempts
 from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,

@@ -16,8 +16,8 @@ from typing import Any, Literal, TypeAlias
 import grpc
 
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SsGovernError
-from ssgovern.sdk.calls.balancing import Upstream
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.exchange import Exchange, HeaderPairs, sooner
 from ssgovern.sdk.hooks.facts import joined
 from ssgovern.sdk.hooks.pools import InstancePool, InstancePools

@@ -12,10 +12,10 @@ from urllib.parse import unquote
 import grpc
 
 from ssgovern.sdk.calls.context import CARRIED, CURRENT
-from ssgovern.sdk.calls.counts import CLOSED_STATUS
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
-from ssgovern.sdk.calls.waiting import wait, wait_blocking
+from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
+from ssgovern.sdk.calls.records.counts import CLOSED_STATUS
 from ssgovern.sdk.hooks.facts import LazyFacts, joined
 from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
 

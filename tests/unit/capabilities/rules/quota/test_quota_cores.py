@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from ssgovern.capabilities.rules.quota.counters import CounterTable
 from ssgovern.capabilities.rules.quota.shares import NO_GRANT, ShareTable
-from ssgovern.sdk.calls.limiting import RateLimiter
+from ssgovern.sdk.calls.limiters.limiting import RateLimiter
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.model import LimitRule, Rate
 from ssgovern.sdk.rules.quota.bucket import WHOLE, Bucket, CounterState, GrantedShare

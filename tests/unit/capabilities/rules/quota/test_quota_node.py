@@ -19,9 +19,9 @@ from ssgovern.capabilities.rules.quota.metrics import families
 from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls import shared_limits
-from ssgovern.sdk.calls.limiting import Ticket
-from ssgovern.sdk.calls.shared_limits import SharedLimiter, SharedLimits
+from ssgovern.sdk.calls.limiters import shared_limits
+from ssgovern.sdk.calls.limiters.limiting import Ticket
+from ssgovern.sdk.calls.limiters.shared_limits import SharedLimiter, SharedLimits
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.rules import limits as rule_limits
 from ssgovern.sdk.rules.language.model import LimitRule, Rate

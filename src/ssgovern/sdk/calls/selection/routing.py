@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
-from ssgovern.sdk.calls.balancing import Upstream, ZonedPool
 from ssgovern.sdk.calls.plans import Destination
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
+from ssgovern.sdk.calls.selection.balancing import Upstream, ZonedPool
 from ssgovern.sdk.client.following.balancer import lacks_only_health
 from ssgovern.sdk.rules.language.matching import compile_labels
 from ssgovern.sdk.rules.language.model import LaneRule

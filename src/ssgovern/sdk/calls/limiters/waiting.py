@@ -11,8 +11,8 @@ import contextlib
 import threading
 
 from ssgovern.runtime.threads import wait_for
-from ssgovern.sdk.calls.limited_request import LimitedRequest
-from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.limiters.limited_request import LimitedRequest
+from ssgovern.sdk.calls.limiters.limiting import Ticket
 
 
 async def wait(request: LimitedRequest) -> None:

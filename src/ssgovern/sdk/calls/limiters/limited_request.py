@@ -12,7 +12,7 @@ from dataclasses import replace
 from math import ceil, inf
 from typing import Protocol
 
-from ssgovern.sdk.calls.limiting import Ticket
+from ssgovern.sdk.calls.limiters.limiting import Ticket
 from ssgovern.sdk.calls.plans import LimitPlan
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.runtime import GovernorRuntime

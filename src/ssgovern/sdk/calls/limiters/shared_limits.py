@@ -25,7 +25,7 @@ from google.protobuf.message import Message
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sdk.calls.limiting import RateLimiter, Ticket
+from ssgovern.sdk.calls.limiters.limiting import RateLimiter, Ticket
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.rules import limits

@@ -20,14 +20,14 @@ from ssgovern.errors import ClosedError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.breaking import Circuit
 from ssgovern.sdk.calls.fallbacks import missing_fallbacks
-from ssgovern.sdk.calls.following import RuleFeed
 from ssgovern.sdk.calls.guard import ServiceGuard
-from ssgovern.sdk.calls.limiting import Limiter
-from ssgovern.sdk.calls.link import RegistryLink
+from ssgovern.sdk.calls.limiters.limiting import Limiter
+from ssgovern.sdk.calls.limiters.shared_limits import SharedLimits
 from ssgovern.sdk.calls.outside import has_own
-from ssgovern.sdk.calls.pairing import RulePairing
-from ssgovern.sdk.calls.probing import probe_until_closed
-from ssgovern.sdk.calls.shared_limits import SharedLimits
+from ssgovern.sdk.calls.selection.probing import probe_until_closed
+from ssgovern.sdk.calls.subscriptions.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.link import RegistryLink
+from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.client.following.subscription import CACHE_GRACE_S
 from ssgovern.sdk.client.following.watch import ShardPattern, Watch

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from ssgovern.sdk.calls.balancing import Upstream
-from ssgovern.sdk.calls.counts import CALLER_SIDE, CallSpan, SeriesKey
+from ssgovern.sdk.calls.records.counts import CALLER_SIDE, CallSpan, SeriesKey
 from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.calls.selection.balancing import Upstream
 
 RELATED = "related"
 """The value of `CallSpan.kept` for a span that is kept because its parent or child was."""

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
 from ssgovern.model.topics import UNVERSIONED, Usage
-from ssgovern.sdk.calls.following import RuleFeed
+from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watches import Watches
 

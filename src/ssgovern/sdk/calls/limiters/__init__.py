@@ -1,0 +1,1 @@
+"""Applies limits to calls and requests, in one process or shared by many."""

@@ -1,0 +1,1 @@
+"""What a governor records for telemetry: counts, spans and its state."""

@@ -1,0 +1,1 @@
+"""Selects the instance for a call, by lanes, routes, health and load."""

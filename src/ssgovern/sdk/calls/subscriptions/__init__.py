@@ -1,0 +1,1 @@
+"""Keeps a governor supplied with instances and rules."""
