@@ -21,13 +21,14 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from ssgovern.capabilities.rollouts import baseline, machine
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED, WORSE, Deployment
-from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
+from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
+from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
-from ssgovern.capabilities.rollouts.tally import Calls, CallSum
-from ssgovern.capabilities.rollouts.transitions import Seen
+from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.model import ServiceKey
 
 _START_S, _LONGEST_S = 1_000, 7_200

@@ -94,6 +94,19 @@ MOVED = {
     "sdk.calls.counts": "sdk.calls.records.counts",
     "sdk.calls.spans": "sdk.calls.records.spans",
     "sdk.calls.state": "sdk.calls.records.state",
+    "capabilities.rollouts.baseline": "capabilities.rollouts.judging.baseline",
+    "capabilities.rollouts.evidence": "capabilities.rollouts.judging.evidence",
+    "capabilities.rollouts.intervals": "capabilities.rollouts.judging.intervals",
+    "capabilities.rollouts.judge": "capabilities.rollouts.judging.judge",
+    "capabilities.rollouts.routes": "capabilities.rollouts.judging.routes",
+    "capabilities.rollouts.signs": "capabilities.rollouts.judging.signs",
+    "capabilities.rollouts.tally": "capabilities.rollouts.judging.tally",
+    "capabilities.rollouts.verdicts": "capabilities.rollouts.judging.verdicts",
+    "capabilities.rollouts.alone": "capabilities.rollouts.states.alone",
+    "capabilities.rollouts.machine": "capabilities.rollouts.states.machine",
+    "capabilities.rollouts.steering": "capabilities.rollouts.states.steering",
+    "capabilities.rollouts.takeover": "capabilities.rollouts.states.takeover",
+    "capabilities.rollouts.transitions": "capabilities.rollouts.states.transitions",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -20,10 +20,10 @@ import ssgovern
 from ssgovern.capabilities.rollouts import limits, service, wording
 from ssgovern.capabilities.rollouts.commands.following import RolloutClient
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
-from ssgovern.capabilities.rollouts.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import Rollout
-from ssgovern.capabilities.rollouts.tally import Calls
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of

@@ -6,9 +6,9 @@ from typing import Literal, TypeVar
 
 from pydantic import ConfigDict, Field, ValidationError
 
-from ssgovern.capabilities.rollouts.machine import Command
+from ssgovern.capabilities.rollouts.judging.tally import Record
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, Text
-from ssgovern.capabilities.rollouts.tally import Record
+from ssgovern.capabilities.rollouts.states.machine import Command
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.http.parameters import Ask, Name
 

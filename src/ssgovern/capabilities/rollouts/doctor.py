@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.capabilities.rollouts import machine, wording
+from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.bodies import RolloutList
+from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.server.health.findings import Finding, Level, span

@@ -12,8 +12,8 @@ from typing import NamedTuple, TypeVar
 from pydantic import ValidationError
 
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging.tally import Record, Tally
 from ssgovern.capabilities.rollouts.model import Rollout
-from ssgovern.capabilities.rollouts.tally import Record, Tally
 from ssgovern.errors import NotFoundError, UnsupportedTypeError
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE

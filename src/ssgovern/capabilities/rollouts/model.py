@@ -8,8 +8,8 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.signs import SignName
-from ssgovern.capabilities.rollouts.tally import Baseline, CallSummary, Record, Tally
+from ssgovern.capabilities.rollouts.judging.signs import SignName
+from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
 from ssgovern.model import ServiceKey
 
 State = Literal[

@@ -8,14 +8,15 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
-from ssgovern.capabilities.rollouts import limits, verdicts, wording
+from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
-from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
+from ssgovern.capabilities.rollouts.judging import verdicts
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
+from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import ALL, Rollout
 from ssgovern.capabilities.rollouts.reading import Counted, CountReader
-from ssgovern.capabilities.rollouts.steering import takes_part
-from ssgovern.capabilities.rollouts.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.states.steering import takes_part
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.evidence import AlarmDoubt, doubt_about
 from ssgovern.capabilities.telemetry.alarms.items import read_record

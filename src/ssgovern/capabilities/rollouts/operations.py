@@ -11,10 +11,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from ssgovern.capabilities.rollouts import bodies, limits, machine, starting
+from ssgovern.capabilities.rollouts import bodies, limits, starting
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.service import RolloutService
+from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,

@@ -6,12 +6,13 @@ another driver reads the counts again.
 
 from __future__ import annotations
 
-from ssgovern.capabilities.rollouts import baseline, limits
-from ssgovern.capabilities.rollouts.intervals import Interval
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Baseline
 from ssgovern.capabilities.rollouts.model import ALL, Rollout
 from ssgovern.capabilities.rollouts.observing import Observer, Roster
-from ssgovern.capabilities.rollouts.tally import Baseline
-from ssgovern.capabilities.rollouts.transitions import aligned
+from ssgovern.capabilities.rollouts.states.transitions import aligned
 
 
 class ReaderWatch:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.transitions import aligned
+from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.capabilities.telemetry.answers import (
     CallSeriesList,
     CallsOverTime,

@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 
-from ssgovern.capabilities.rollouts import limits, steering, takeover
-from ssgovern.capabilities.rollouts.evidence import has_incoming_calls
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging.evidence import has_incoming_calls
 from ssgovern.capabilities.rollouts.model import (
     ALL,
     AWAITING_ROLLOUT,
@@ -19,7 +19,8 @@ from ssgovern.capabilities.rollouts.model import (
     RolloutWarning,
 )
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, alarms_named
-from ssgovern.capabilities.rollouts.transitions import aligned
+from ssgovern.capabilities.rollouts.states import steering, takeover
+from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
     ALL,
@@ -16,7 +17,6 @@ from ssgovern.capabilities.rollouts.model import (
     RolloutEvent,
     Wait,
 )
-from ssgovern.capabilities.rollouts.tally import CallSummary
 from ssgovern.capabilities.telemetry.changes.bodies import command_line
 from ssgovern.model import ServiceKey
 

@@ -13,7 +13,7 @@ import pytest
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import Instance
-from ssgovern.capabilities.rollouts.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import Roster, TelemetryObserver
 from ssgovern.capabilities.rollouts.reading import CountReader

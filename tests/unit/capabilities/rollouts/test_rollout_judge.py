@@ -8,13 +8,15 @@ from typing import Any
 
 import pytest
 
-from ssgovern.capabilities.rollouts import limits, machine, verdicts, wording
-from ssgovern.capabilities.rollouts.intervals import Interval, RouteCalls
+from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts.judging import verdicts
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
+from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import TelemetryObserver
 from ssgovern.capabilities.rollouts.starting import completed
-from ssgovern.capabilities.rollouts.tally import Calls, CallSum
-from ssgovern.capabilities.rollouts.transitions import Seen
+from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.server.api.http.console.rendering import Assets, Renderer

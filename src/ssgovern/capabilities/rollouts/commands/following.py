@@ -11,7 +11,8 @@ from datetime import datetime
 
 import click
 
-from ssgovern.capabilities.rollouts import limits, signs, verdicts, wording
+from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts.judging import signs, verdicts
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, Rollout, RolloutEvent
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK

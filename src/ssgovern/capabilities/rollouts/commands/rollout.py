@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, get_args
 import click
 
 from ssgovern.capabilities.configuration.commands.text import read_text
-from ssgovern.capabilities.rollouts.signs import SignName
+from ssgovern.capabilities.rollouts.judging.signs import SignName
 from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK

@@ -8,9 +8,10 @@ from functools import partial
 from markupsafe import Markup
 from starlette.responses import Response
 
-from ssgovern.capabilities.rollouts import bodies, verdicts, wording
+from ssgovern.capabilities.rollouts import bodies, wording
 from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
+from ssgovern.capabilities.rollouts.judging import verdicts
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rollouts.spelling import read_steps

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ssgovern.capabilities.rollouts import baseline, limits, machine, wording
+from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments import model
-from ssgovern.capabilities.rollouts.intervals import Interval
+from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
-from ssgovern.capabilities.rollouts.transitions import Seen, aligned
+from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned
 from ssgovern.model import ServiceKey
 
 _SECOND_LOOK_MS = 120_000

@@ -19,7 +19,7 @@ from ssgovern.capabilities.rollouts.deployments.ledger import DeploymentLedger
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.starting import instances_of
-from ssgovern.capabilities.rollouts.transitions import aligned
+from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.cluster_client import ClusterClient

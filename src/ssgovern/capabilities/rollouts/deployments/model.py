@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from ssgovern.capabilities.rollouts.tally import Record
+from ssgovern.capabilities.rollouts.judging.tally import Record
 from ssgovern.model import ServiceKey
 
 JUDGING, NO_WORSE, WORSE, NOT_JUDGED = "judging", "no-worse", "worse", "not-judged"

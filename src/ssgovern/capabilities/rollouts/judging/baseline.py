@@ -9,16 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from ssgovern.capabilities.rollouts import judge, limits, signs
-from ssgovern.capabilities.rollouts.intervals import (
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import judge, signs
+from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_WHILE_COLD,
     Circumstances,
     Interval,
     slower_than,
     traded,
 )
-from ssgovern.capabilities.rollouts.signs import Comparison, Floors, Side, Sign, SignName
-from ssgovern.capabilities.rollouts.tally import Baseline, Calls, CallSum, Tally
+from ssgovern.capabilities.rollouts.judging.signs import Comparison, Floors, Side, Sign, SignName
+from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum, Tally
 
 _INTERVALS_MAX = limits.ROLLOUT_BASELINE_MS // limits.ROLLOUT_INTERVAL_MS
 _INTERVALS_MIN = 6

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from typing import Literal
 
-from ssgovern.capabilities.rollouts import baseline, limits
-from ssgovern.capabilities.rollouts.alone import go_alone, had_share, is_left_alone, proceed_alone
-from ssgovern.capabilities.rollouts.evidence import (
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.evidence import (
     QUIET_STEPS,
     STALLED_MS,
     await_recovery,
@@ -31,7 +31,13 @@ from ssgovern.capabilities.rollouts.model import (
     Cause,
     Rollout,
 )
-from ssgovern.capabilities.rollouts.transitions import (
+from ssgovern.capabilities.rollouts.states.alone import (
+    go_alone,
+    had_share,
+    is_left_alone,
+    proceed_alone,
+)
+from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     Seen,
     await_instances,

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from ssgovern.capabilities.rollouts import baseline, limits
-from ssgovern.capabilities.rollouts.evidence import (
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.evidence import (
     QUIET_STEPS,
     STALLED_MS,
     has_incoming_calls,
@@ -14,7 +15,7 @@ from ssgovern.capabilities.rollouts.model import (
     ALL,
     Rollout,
 )
-from ssgovern.capabilities.rollouts.transitions import (
+from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     Seen,
     add_kept_out,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.rollouts.signs import Sign, SignName
-from ssgovern.capabilities.rollouts.tally import Calls, CallSum, Tally
+from ssgovern.capabilities.rollouts.judging.signs import Sign, SignName
+from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum, Tally
 
 WARM_UP_CALLS = 500
 """The calls that warm an instance up. A JVM compiles its code after hundreds, whatever the time."""

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ssgovern.capabilities.rollouts import baseline, judge, limits, routes
-from ssgovern.capabilities.rollouts.intervals import Circumstances, Interval, Strike
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import baseline, judge, routes
+from ssgovern.capabilities.rollouts.judging.intervals import Circumstances, Interval, Strike
+from ssgovern.capabilities.rollouts.judging.signs import SignName
+from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, Tally
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
     ALL,
@@ -13,9 +16,7 @@ from ssgovern.capabilities.rollouts.model import (
     Rollout,
     Wait,
 )
-from ssgovern.capabilities.rollouts.signs import SignName
-from ssgovern.capabilities.rollouts.tally import Baseline, Calls, Tally
-from ssgovern.capabilities.rollouts.transitions import (
+from ssgovern.capabilities.rollouts.states.transitions import (
     Seen,
     aligned,
     decide,

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ssgovern.capabilities.rollouts import signs, wording
+from ssgovern.capabilities.rollouts import wording
+from ssgovern.capabilities.rollouts.judging import signs
+from ssgovern.capabilities.rollouts.judging.tally import CallSum, RouteSum
 from ssgovern.capabilities.rollouts.model import PROMOTED, Rollout
-from ssgovern.capabilities.rollouts.tally import CallSum, RouteSum
 
 _SHOWN_MAX, _NAMED_MAX = 5, 10
 _HARDLY_CALLS = 10

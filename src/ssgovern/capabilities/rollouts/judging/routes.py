@@ -13,8 +13,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
-from ssgovern.capabilities.rollouts import limits, signs
-from ssgovern.capabilities.rollouts.intervals import (
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import signs
+from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_ON_ROUTE,
     SLOW_WHILE_COLD,
     Circumstances,
@@ -24,8 +25,14 @@ from ssgovern.capabilities.rollouts.intervals import (
     slower_than,
     traded,
 )
-from ssgovern.capabilities.rollouts.signs import Sign, SignName
-from ssgovern.capabilities.rollouts.tally import UNKNOWN_ROUTES, Calls, CallSum, RouteSum, Tally
+from ssgovern.capabilities.rollouts.judging.signs import Sign, SignName
+from ssgovern.capabilities.rollouts.judging.tally import (
+    UNKNOWN_ROUTES,
+    Calls,
+    CallSum,
+    RouteSum,
+    Tally,
+)
 
 _TOLERATED = 2.0
 """A route tolerates this many times what the sign tolerates in the totals."""

@@ -9,8 +9,9 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from ssgovern.capabilities.rollouts import limits, routes, signs
-from ssgovern.capabilities.rollouts.intervals import (
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import routes, signs
+from ssgovern.capabilities.rollouts.judging.intervals import (
     DOUBTFUL_SHARE,
     SLOW,
     SLOW_WHILE_COLD,
@@ -22,8 +23,8 @@ from ssgovern.capabilities.rollouts.intervals import (
     slower_than,
     traded,
 )
-from ssgovern.capabilities.rollouts.signs import Comparison, Side, Sign, SignName
-from ssgovern.capabilities.rollouts.tally import CallSum, Tally
+from ssgovern.capabilities.rollouts.judging.signs import Comparison, Side, Sign, SignName
+from ssgovern.capabilities.rollouts.judging.tally import CallSum, Tally
 
 _LATENCY_CALLS_MIN = 20
 """The old version has no p95 with fewer calls."""

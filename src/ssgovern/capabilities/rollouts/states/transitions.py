@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Baseline, Tally
 from ssgovern.capabilities.rollouts.model import (
     ALL,
     ROLLED_BACK,
@@ -16,7 +17,6 @@ from ssgovern.capabilities.rollouts.model import (
     State,
     Wait,
 )
-from ssgovern.capabilities.rollouts.tally import Baseline, Tally
 
 PAUSE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 """So that no call of the first try is counted in the second."""

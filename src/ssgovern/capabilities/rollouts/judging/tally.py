@@ -11,7 +11,7 @@ from typing import Annotated, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ssgovern.capabilities.rollouts import signs
+from ssgovern.capabilities.rollouts.judging import signs
 
 UNKNOWN_ROUTES = ""
 """The key in `Tally.routes` of all routes that the old version does not serve.

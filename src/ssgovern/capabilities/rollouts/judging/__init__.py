@@ -1,0 +1,1 @@
+"""Compares the new version with the old one; start at `judge`. Pure."""
