@@ -107,6 +107,17 @@ MOVED = {
     "capabilities.rollouts.steering": "capabilities.rollouts.states.steering",
     "capabilities.rollouts.takeover": "capabilities.rollouts.states.takeover",
     "capabilities.rollouts.transitions": "capabilities.rollouts.states.transitions",
+    "capabilities.telemetry.alarms.added_receivers": "capabilities.telemetry.alarms.delivery.added_receivers",
+    "capabilities.telemetry.alarms.messages": "capabilities.telemetry.alarms.delivery.messages",
+    "capabilities.telemetry.alarms.outbox": "capabilities.telemetry.alarms.delivery.outbox",
+    "capabilities.telemetry.alarms.receiver_file": "capabilities.telemetry.alarms.delivery.receiver_file",
+    "capabilities.telemetry.alarms.receiver_types": "capabilities.telemetry.alarms.delivery.receiver_types",
+    "capabilities.telemetry.alarms.receivers": "capabilities.telemetry.alarms.delivery.receivers",
+    "capabilities.telemetry.alarms.sending": "capabilities.telemetry.alarms.delivery.sending",
+    "capabilities.telemetry.alarms.announcing": "capabilities.telemetry.alarms.findings.announcing",
+    "capabilities.telemetry.alarms.open_findings": "capabilities.telemetry.alarms.findings.open_findings",
+    "capabilities.telemetry.alarms.outages": "capabilities.telemetry.alarms.findings.outages",
+    "capabilities.telemetry.alarms.surveying": "capabilities.telemetry.alarms.findings.surveying",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_file import parse_receivers
 from ssgovern.cli.app import app
 from ssgovern.errors import ConfigError
 from ssgovern.server.node.access.store import founding_access

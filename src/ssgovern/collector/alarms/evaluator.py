@@ -15,8 +15,12 @@ from collections.abc import Awaitable, Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import outbox
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
+from ssgovern.capabilities.telemetry.alarms.delivery import outbox
+from ssgovern.capabilities.telemetry.alarms.delivery.messages import REFRESH_MS
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_types import TYPES
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import ReceiverList
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     LEVELS,
@@ -30,11 +34,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     encode,
 )
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
-from ssgovern.capabilities.telemetry.alarms.messages import REFRESH_MS
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
-from ssgovern.capabilities.telemetry.alarms.receiver_types import TYPES
-from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
 from ssgovern.collector.alarms import holding, noticing, watching
 from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError

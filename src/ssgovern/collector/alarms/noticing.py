@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import is_unsent
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
+from ssgovern.capabilities.telemetry.alarms.findings.open_findings import KIND
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmLedger,
@@ -12,9 +15,6 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     Notice,
     QueuedNotice,
 )
-from ssgovern.capabilities.telemetry.alarms.open_findings import KIND
-from ssgovern.capabilities.telemetry.alarms.outbox import is_unsent
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
 from ssgovern.collector.alarms.watching import AlarmRules
 
 _BY_DEFAULT = ("rollouts",)

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from ssgovern.capabilities.telemetry.alarms import added_receivers
 from ssgovern.capabilities.telemetry.alarms.bodies import ReceiverChange, ReceiverTest
-from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
+from ssgovern.capabilities.telemetry.alarms.delivery import added_receivers
+from ssgovern.capabilities.telemetry.alarms.delivery.sending import AlarmSender
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.collector.alarms.cluster_adapter import RealAlarmCluster
 from ssgovern.collector.alarms.evaluator import AlarmEvaluator

@@ -15,9 +15,13 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import machine, outbox, readings, surveying
+from ssgovern.capabilities.telemetry.alarms import machine, readings
 from ssgovern.capabilities.telemetry.alarms.bodies import ChangeList
+from ssgovern.capabilities.telemetry.alarms.delivery import outbox
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver, ReceiverList
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
+from ssgovern.capabilities.telemetry.alarms.findings import surveying
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
     AlarmLedger,
@@ -29,9 +33,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     SwitchHold,
     decode,
 )
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, ReceiverList
 from ssgovern.capabilities.telemetry.answers import CallFigures
 from ssgovern.collector.alarms.evaluator import AlarmEvaluator, Measurements
 from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch

@@ -10,7 +10,7 @@ from starlette.responses import Response
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
-from ssgovern.capabilities.telemetry.alarms.added_receivers import check_receiver
+from ssgovern.capabilities.telemetry.alarms.delivery.added_receivers import check_receiver
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.console.addresses import HOME
 from ssgovern.capabilities.telemetry.console.one_alarm import operations_of

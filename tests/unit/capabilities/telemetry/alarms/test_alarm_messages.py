@@ -21,7 +21,12 @@ from support.alarm_receivers import MailHandler, receiving
 from support.certificates import Papers
 from support.ports import free_port
 
-from ssgovern.capabilities.telemetry.alarms import messages, receiver_types
+from ssgovern.capabilities.telemetry.alarms.delivery import messages, receiver_types
+from ssgovern.capabilities.telemetry.alarms.delivery.messages import MessageDraft
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_file import parse_receivers
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
+from ssgovern.capabilities.telemetry.alarms.delivery.sending import AlarmSender
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmEvent,
     AlarmLedger,
@@ -29,11 +34,6 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     RecentChange,
     decode,
 )
-from ssgovern.capabilities.telemetry.alarms.messages import MessageDraft
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
-from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
-from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
 from ssgovern.errors import InvalidArgumentError
 
 NOW_MS = 1_800_000_000_000

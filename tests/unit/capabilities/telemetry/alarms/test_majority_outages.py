@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.capabilities.telemetry.alarms.outages import check_outage
+from ssgovern.capabilities.telemetry.alarms.findings.outages import check_outage
 from ssgovern.wire.pb.health_pb2 import NodeFacts, NoticeFacts
 
 

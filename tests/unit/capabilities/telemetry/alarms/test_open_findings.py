@@ -9,10 +9,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from support.health_reports import sound
 
-from ssgovern.capabilities.telemetry.alarms import surveying
+from ssgovern.capabilities.telemetry.alarms.findings import surveying
+from ssgovern.capabilities.telemetry.alarms.findings.open_findings import FindingWatch, ToldFindings
+from ssgovern.capabilities.telemetry.alarms.findings.surveying import for_people
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger, decode, encode
-from ssgovern.capabilities.telemetry.alarms.open_findings import FindingWatch, ToldFindings
-from ssgovern.capabilities.telemetry.alarms.surveying import for_people
 from ssgovern.capabilities.telemetry.doctor import cannot_query, check_notices, check_running
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.server.health.findings import Finding, found

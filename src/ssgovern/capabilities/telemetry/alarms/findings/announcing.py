@@ -15,13 +15,17 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 
 from ssgovern.capabilities.telemetry.alarms import FINDINGS
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import ReceiverList
+from ssgovern.capabilities.telemetry.alarms.delivery.sending import AlarmSender
+from ssgovern.capabilities.telemetry.alarms.findings.open_findings import (
+    KIND,
+    FindingWatch,
+    ToldFindings,
+)
+from ssgovern.capabilities.telemetry.alarms.findings.outages import ControllerContact
+from ssgovern.capabilities.telemetry.alarms.findings.surveying import ClusterSurvey
 from ssgovern.capabilities.telemetry.alarms.items import change_record, read_record
-from ssgovern.capabilities.telemetry.alarms.open_findings import KIND, FindingWatch, ToldFindings
-from ssgovern.capabilities.telemetry.alarms.outages import ControllerContact
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
-from ssgovern.capabilities.telemetry.alarms.receivers import ReceiverList
-from ssgovern.capabilities.telemetry.alarms.sending import AlarmSender
-from ssgovern.capabilities.telemetry.alarms.surveying import ClusterSurvey
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from ssgovern.capabilities.telemetry.alarms.bodies import ReceiverChange
-from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_file import parse_receivers
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 
 FILE_NAME = "added-receivers.toml"

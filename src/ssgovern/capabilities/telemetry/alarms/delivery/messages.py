@@ -12,8 +12,8 @@ from email.message import EmailMessage
 from email.policy import SMTP
 from typing import Any, NamedTuple
 
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice, Sendable
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
 from ssgovern.capabilities.telemetry.alarms.wording import (
     ALARMS_PATH,
     alarm_path,

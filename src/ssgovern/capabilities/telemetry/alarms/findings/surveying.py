@@ -12,10 +12,10 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.doctor import documents, no_gateway
 from ssgovern.capabilities.telemetry.alarms import LEDGER
+from ssgovern.capabilities.telemetry.alarms.findings.open_findings import OpenFinding
+from ssgovern.capabilities.telemetry.alarms.findings.outages import check_outage
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmLedger
-from ssgovern.capabilities.telemetry.alarms.open_findings import OpenFinding
-from ssgovern.capabilities.telemetry.alarms.outages import check_outage
 from ssgovern.capabilities.telemetry.doctor import about_collector, check_running
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService

@@ -11,8 +11,8 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms.receiver_types import TYPES
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver, ReceiverList
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_types import TYPES
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver, ReceiverList
 from ssgovern.model.hosts import is_loopback
 from ssgovern.text import decode_text, looks_like
 

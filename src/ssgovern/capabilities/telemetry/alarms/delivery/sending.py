@@ -21,16 +21,20 @@ from urllib.error import URLError
 from urllib.parse import urlsplit
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import messages
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
-from ssgovern.capabilities.telemetry.alarms.messages import MessageDraft
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
-from ssgovern.capabilities.telemetry.alarms.receiver_file import parse_receivers
-from ssgovern.capabilities.telemetry.alarms.receiver_types import TYPES, request_for, result_of
-from ssgovern.capabilities.telemetry.alarms.receivers import (
+from ssgovern.capabilities.telemetry.alarms.delivery import messages
+from ssgovern.capabilities.telemetry.alarms.delivery.messages import MessageDraft
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_file import parse_receivers
+from ssgovern.capabilities.telemetry.alarms.delivery.receiver_types import (
+    TYPES,
+    request_for,
+    result_of,
+)
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import (
     AlarmReceiver,
     ReceiverList,
 )
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
 from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.sdk.calls.retry_after import retry_after_s

@@ -11,16 +11,16 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice
-from ssgovern.capabilities.telemetry.alarms.messages import (
+from ssgovern.capabilities.telemetry.alarms.delivery.messages import (
     MessageDraft,
     alert_of,
     chat_text,
     document_of,
     shown_text,
 )
-from ssgovern.capabilities.telemetry.alarms.outbox import SendResult
-from ssgovern.capabilities.telemetry.alarms.receivers import AlarmReceiver
+from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
+from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice
 
 _FOR_PEOPLE = ("repeat_if_unsure", "notices", "namespaces")
 _ALERTS_PATH = "/api/v2/alerts"

@@ -1,0 +1,1 @@
+"""The receivers of alarms, and the messages that collectors and the controller send them."""
