@@ -15,8 +15,8 @@ from test_telemetry_pages import StoredTelemetry, Visitor
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
-from ssgovern.capabilities.telemetry.console import folding
-from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.capabilities.telemetry.console.record_pages import folding
+from ssgovern.capabilities.telemetry.console.record_pages.waterfall import waterfall
 from ssgovern.collector.span_reads import shape_of
 
 AT_MS = NOW_MS - 60_000

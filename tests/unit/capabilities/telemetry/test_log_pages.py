@@ -11,7 +11,7 @@ import pytest
 from support.telemetry import Stores, now_ms, report
 from test_telemetry_pages import EVIL, Visitor
 
-from ssgovern.capabilities.telemetry.console import scans
+from ssgovern.capabilities.telemetry.console.record_pages import scans
 
 
 @pytest.fixture(scope="module")

@@ -10,13 +10,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallGraph, ServiceCalls, TraceSpan
-from ssgovern.capabilities.telemetry.console import formats, graph, measures
+from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.charts import ChartMark, ChartUnit, TimeAxis
-from ssgovern.capabilities.telemetry.console.layout import Pair
-from ssgovern.capabilities.telemetry.console.picture import layout_of, picture_of
-from ssgovern.capabilities.telemetry.console.records import trace_id_in
-from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.capabilities.telemetry.console.metric_pages import measures
+from ssgovern.capabilities.telemetry.console.record_pages.records import trace_id_in
+from ssgovern.capabilities.telemetry.console.record_pages.waterfall import waterfall
+from ssgovern.capabilities.telemetry.console.topology_page import graph
+from ssgovern.capabilities.telemetry.console.topology_page.layout import Pair
+from ssgovern.capabilities.telemetry.console.topology_page.picture import layout_of, picture_of
 from ssgovern.capabilities.telemetry.subscribed import subscribed_pairs
 from ssgovern.sdk.telemetry.quantities import readings_of
 from ssgovern.wire.pb import telemetry_pb2 as pb

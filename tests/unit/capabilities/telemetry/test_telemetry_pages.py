@@ -23,7 +23,8 @@ from support.web import FarNodes, Site
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import MissingCollector
-from ssgovern.capabilities.telemetry.console import machines, topology
+from ssgovern.capabilities.telemetry.console.metric_pages import machines
+from ssgovern.capabilities.telemetry.console.topology_page import topology
 from ssgovern.capabilities.telemetry.service import NO_COLLECTOR, TelemetryService
 from ssgovern.collector.federation import parse_question
 from ssgovern.collector.ingest.deliveries import TelemetryDelivery

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from ssgovern.capabilities.telemetry.console.records import trace_id_in
+from ssgovern.capabilities.telemetry.console.record_pages.records import trace_id_in
 from ssgovern.capabilities.telemetry.queries import LogsQuery
 from ssgovern.collector.ingest.conventions import call_of
 from ssgovern.collector.skywalking.spans import spans_of

@@ -5,14 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ssgovern.capabilities.telemetry.console import (
-    alarm_texts,
-    frame_texts,
-    log_texts,
-    metric_texts,
-    rule_texts,
-    trace_texts,
-)
+from ssgovern.capabilities.telemetry.console import frame_texts, rule_texts
 from ssgovern.capabilities.telemetry.console.addresses import (
     ALARM_COUNT,
     CHANGES,
@@ -20,6 +13,9 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     of_service,
     records_of,
 )
+from ssgovern.capabilities.telemetry.console.alarm_pages import alarm_texts
+from ssgovern.capabilities.telemetry.console.metric_pages import metric_texts
+from ssgovern.capabilities.telemetry.console.record_pages import log_texts, trace_texts
 from ssgovern.capabilities.telemetry.console.texts import TEXTS
 from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capability import LazyModule

@@ -7,7 +7,7 @@ from functools import partial
 from ssgovern.capabilities.telemetry.console.addresses import HOME, service_path, url
 from ssgovern.capabilities.telemetry.console.frame import TABS
 from ssgovern.capabilities.telemetry.console.overview import called_services
-from ssgovern.capabilities.telemetry.console.records import trace_id_in
+from ssgovern.capabilities.telemetry.console.record_pages.records import trace_id_in
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import TraceQuery
 from ssgovern.errors import SsGovernError, UnavailableError

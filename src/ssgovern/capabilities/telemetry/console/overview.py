@@ -21,7 +21,6 @@ from ssgovern.capabilities.telemetry.alarms.refusals import refused_ratios
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import CallGraph
 from ssgovern.capabilities.telemetry.changes.bodies import SystemChange, SystemChanges
-from ssgovern.capabilities.telemetry.console import graph
 from ssgovern.capabilities.telemetry.console.addresses import (
     ALARM_COUNT,
     CHANGES,
@@ -30,11 +29,12 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     TimeWindow,
     url,
 )
-from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
+from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.changes import changes_in
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
-from ssgovern.capabilities.telemetry.console.graph import JudgedService
 from ssgovern.capabilities.telemetry.console.lookups import collector_facts
+from ssgovern.capabilities.telemetry.console.topology_page import graph
+from ssgovern.capabilities.telemetry.console.topology_page.graph import JudgedService
 from ssgovern.capabilities.telemetry.console.traffic import whole_traffic
 from ssgovern.capabilities.telemetry.queries import (
     RuleCountsQuery,

@@ -8,19 +8,12 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.console import (
-    alarms,
     beside,
-    call_tree,
     changes,
     finding,
-    logs,
-    machines,
-    metrics,
     overview,
-    records,
     rule_pages,
     service_calls,
-    topology,
 )
 from ssgovern.capabilities.telemetry.console.addresses import (
     HOME,
@@ -28,8 +21,12 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     RANGES_S,
     PageAddress,
 )
+from ssgovern.capabilities.telemetry.console.alarm_pages import alarms
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
 from ssgovern.capabilities.telemetry.console.lookups import collector_facts
+from ssgovern.capabilities.telemetry.console.metric_pages import machines, metrics
+from ssgovern.capabilities.telemetry.console.record_pages import call_tree, logs, records
+from ssgovern.capabilities.telemetry.console.topology_page import topology
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.rendering import part

@@ -9,7 +9,7 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList, NamedCalls
-from ssgovern.capabilities.telemetry.console import formats, graph
+from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.bounds import CallBounds
 from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
@@ -21,7 +21,8 @@ from ssgovern.capabilities.telemetry.console.charts import (
     TimeAxis,
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, service_in
-from ssgovern.capabilities.telemetry.console.topology import subscriptions_of
+from ssgovern.capabilities.telemetry.console.topology_page import graph
+from ssgovern.capabilities.telemetry.console.topology_page.topology import subscriptions_of
 from ssgovern.capabilities.telemetry.peers import kind_of_peer
 from ssgovern.capabilities.telemetry.queries import (
     BreakdownQuery,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
+from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import operations_of
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.one_alarm import operations_of
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError

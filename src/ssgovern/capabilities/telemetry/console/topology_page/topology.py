@@ -9,13 +9,17 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallGraph
-from ssgovern.capabilities.telemetry.console import graph
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.bounds import ITEM as BOUNDS_ITEM
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.graph import JudgedService
-from ssgovern.capabilities.telemetry.console.layout import Pair
-from ssgovern.capabilities.telemetry.console.picture import TopologyPicture, layout_of, picture_of
+from ssgovern.capabilities.telemetry.console.topology_page import graph
+from ssgovern.capabilities.telemetry.console.topology_page.graph import JudgedService
+from ssgovern.capabilities.telemetry.console.topology_page.layout import Pair
+from ssgovern.capabilities.telemetry.console.topology_page.picture import (
+    TopologyPicture,
+    layout_of,
+    picture_of,
+)
 from ssgovern.capabilities.telemetry.queries import TopologyQuery
 from ssgovern.capabilities.telemetry.subscribed import Subscriptions, ask_clients
 from ssgovern.errors import SsGovernError

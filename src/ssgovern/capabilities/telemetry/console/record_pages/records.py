@@ -9,11 +9,11 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import LogLine, LogLineList
-from ssgovern.capabilities.telemetry.console import folding
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress, TimeWindow
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.scans import scanned
-from ssgovern.capabilities.telemetry.console.waterfall import waterfall
+from ssgovern.capabilities.telemetry.console.record_pages import folding
+from ssgovern.capabilities.telemetry.console.record_pages.scans import scanned
+from ssgovern.capabilities.telemetry.console.record_pages.waterfall import waterfall
 from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import TraceQuery, TracesQuery
 from ssgovern.errors import InvalidArgumentError

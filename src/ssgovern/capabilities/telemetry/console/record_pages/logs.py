@@ -10,13 +10,13 @@ from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress, TimeWindow, during
 from ssgovern.capabilities.telemetry.console.charts import TimeAxis
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.records import (
+from ssgovern.capabilities.telemetry.console.record_pages.records import (
     page_of_lines,
     page_scope,
     trace_id_in,
     window_of_page,
 )
-from ssgovern.capabilities.telemetry.console.scans import scanned
+from ssgovern.capabilities.telemetry.console.record_pages.scans import scanned
 from ssgovern.capabilities.telemetry.queries import LogsQuery, LogSummaryQuery
 from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
 from ssgovern.errors import SsGovernError

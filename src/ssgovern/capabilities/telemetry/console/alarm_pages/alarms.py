@@ -12,12 +12,12 @@ from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
-from ssgovern.capabilities.telemetry.console import one_alarm, receivers
 from ssgovern.capabilities.telemetry.console.addresses import HOME
-from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
-from ssgovern.capabilities.telemetry.console.choices import choices
+from ssgovern.capabilities.telemetry.console.alarm_pages import one_alarm, receivers
+from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
+from ssgovern.capabilities.telemetry.console.alarm_pages.choices import choices
+from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import may, operations_of
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
-from ssgovern.capabilities.telemetry.console.one_alarm import may, operations_of
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import check_name
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of

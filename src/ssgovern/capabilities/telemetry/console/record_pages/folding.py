@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.answers import TraceSpan
-from ssgovern.capabilities.telemetry.console.waterfall import WaterfallRow
+from ssgovern.capabilities.telemetry.console.record_pages.waterfall import WaterfallRow
 
 _TOGGLED_MAX = 40
 """How many rows may be folded or unfolded one by one, so that they fit into a URL."""

@@ -13,7 +13,7 @@ from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.delivery.added_receivers import check_receiver
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.console.addresses import HOME
-from ssgovern.capabilities.telemetry.console.one_alarm import operations_of
+from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import operations_of
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.server.api.http.console.site import Site, action_response, html

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.answers import CallEdge
 from ssgovern.capabilities.telemetry.console.bounds import NamespaceBounds
-from ssgovern.capabilities.telemetry.console.graph import Condition, condition_of
-from ssgovern.capabilities.telemetry.console.layout import (
+from ssgovern.capabilities.telemetry.console.topology_page.graph import Condition, condition_of
+from ssgovern.capabilities.telemetry.console.topology_page.layout import (
     GraphLayout,
     NodeShape,
     Pair,

@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallEdge, CallFigures, CallGraph, ServiceCalls
 from ssgovern.capabilities.telemetry.console.bounds import CallBounds, NamespaceBounds
-from ssgovern.capabilities.telemetry.console.layout import Pair
+from ssgovern.capabilities.telemetry.console.topology_page.layout import Pair
 
 Condition = Literal["failing", "slow", "waiting", "ok", "idle"]
 

@@ -13,7 +13,7 @@ from ssgovern.capabilities.telemetry.alarms.wording import own_metric_in
 from ssgovern.capabilities.telemetry.answers import CallPoint
 from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
-from ssgovern.capabilities.telemetry.console.alarm_words import AlarmWords
+from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
 from ssgovern.capabilities.telemetry.console.charts import (
     MARKS_MAX,
@@ -23,8 +23,8 @@ from ssgovern.capabilities.telemetry.console.charts import (
     TimeAxis,
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
-from ssgovern.capabilities.telemetry.console.machines import charts_of_quantity
-from ssgovern.capabilities.telemetry.console.metrics import charts_of_metric
+from ssgovern.capabilities.telemetry.console.metric_pages.machines import charts_of_quantity
+from ssgovern.capabilities.telemetry.console.metric_pages.metrics import charts_of_metric
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import Reach

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.answers import SampledMachine, SampledRuntime, SampleSeries
-from ssgovern.capabilities.telemetry.console import measures
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
 from ssgovern.capabilities.telemetry.console.charts import (
@@ -22,7 +21,8 @@ from ssgovern.capabilities.telemetry.console.charts import (
     TimeAxis,
 )
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
-from ssgovern.capabilities.telemetry.console.measures import Measure
+from ssgovern.capabilities.telemetry.console.metric_pages import measures
+from ssgovern.capabilities.telemetry.console.metric_pages.measures import Measure
 from ssgovern.capabilities.telemetry.queries import MachinesQuery, RuntimesQuery, SampleSeriesQuery
 from ssgovern.sdk.telemetry.quantities import STALE_MS, Readings, readings_of
 

@@ -1,0 +1,1 @@
+"""The pages of machines, runtimes and applications' metrics."""

@@ -1,0 +1,1 @@
+"""The page that draws which services call each other."""
