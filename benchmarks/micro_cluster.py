@@ -28,7 +28,7 @@ from ssgovern.core.controller.state import Record as Decision
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal

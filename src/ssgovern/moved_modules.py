@@ -140,6 +140,13 @@ MOVED = {
     "capabilities.telemetry.console.layout": "capabilities.telemetry.console.topology_page.layout",
     "capabilities.telemetry.console.picture": "capabilities.telemetry.console.topology_page.picture",
     "capabilities.telemetry.console.topology": "capabilities.telemetry.console.topology_page.topology",
+    "core.replication.primary": "core.replication.proposals",
+    "gateway.reporting.settings": "gateway.reporting.envoy_config",
+    "capabilities.rollouts.spelling": "capabilities.rollouts.step_parser",
+    "server.api.http.listening": "server.api.http.cancellation",
+    "capabilities.rules.checking.rewriting": "capabilities.rules.checking.yaml_edits",
+    "capabilities.rules.checking.takeovers": "capabilities.rules.checking.collisions",
+    "server.node.server": "server.node.process",
 }
 """The new path of each module or folder that has moved, both below `ssgovern`."""
 

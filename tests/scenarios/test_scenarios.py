@@ -23,7 +23,7 @@ from support.scenes import Stage, check, play, scenarios
 
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.registry.subscriptions import Target
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Pattern, ServiceKey, SessionId, shard_of
 from ssgovern.wire.codec import key_to_wire

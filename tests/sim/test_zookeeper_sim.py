@@ -15,7 +15,7 @@ from ssgovern.protocols.zookeeper import wire
 from ssgovern.protocols.zookeeper.wire import Code, Op
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
-from ssgovern.server.node.server import serve_protocols
+from ssgovern.server.node.process import serve_protocols
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

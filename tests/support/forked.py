@@ -33,7 +33,7 @@ _FORKS.set_forkserver_preload(
         *(as_component(each)().callback.__module__ for each, _ in _commands().values()),
         "uvloop",
         "ssgovern.cli.app",
-        "ssgovern.server.node.server",
+        "ssgovern.server.node.process",
         "ssgovern.server.node.http",
         "ssgovern.server.node.membership.cluster",
     ]

@@ -15,7 +15,7 @@ from typing import Any
 from ssgovern.capability import make_part, with_entries
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.runtime import Runtime

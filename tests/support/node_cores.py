@@ -12,7 +12,7 @@ from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.subscriptions import Target
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.errors import (
     DiskFullError,

@@ -28,7 +28,7 @@ from ssgovern.server.node.config.keys import (
     with_all_sections,
 )
 from ssgovern.server.node.node import Node, NodeReady
-from ssgovern.server.node.server import open_http, serve_protocols
+from ssgovern.server.node.process import open_http, serve_protocols
 from ssgovern.server.service.node_tokens import NodeTokens
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
-from ssgovern.server.node.server import serve_protocols
+from ssgovern.server.node.process import serve_protocols
 from ssgovern.sim.world.runtime import SimRuntime
 
 ADDRESSES = "n1:7420,n2:7420,n3:7420"

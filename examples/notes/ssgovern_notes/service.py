@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from ssgovern.core.replication.primary import Waiter
+from ssgovern.core.replication.proposals import Waiter
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of

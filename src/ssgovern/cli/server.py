@@ -161,7 +161,7 @@ def run_server(
     from ssgovern.runtime.real import RealRuntime
     from ssgovern.server.node.enrolment import Enrolment, with_id
     from ssgovern.server.node.logs import set_up_logs
-    from ssgovern.server.node.server import run
+    from ssgovern.server.node.process import run
 
     check_writable(config.data_dir)
     is_supervised = processes.needs_supervisor(config)

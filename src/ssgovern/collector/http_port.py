@@ -40,7 +40,7 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes, text_response
-from ssgovern.server.api.http.listening import ListenerLeft
+from ssgovern.server.api.http.cancellation import ListenerLeft
 from ssgovern.server.api.http.port.proxies import is_of_browser
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import headers_of

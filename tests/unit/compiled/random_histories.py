@@ -21,7 +21,7 @@ from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import TopicChange
-from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.proposals import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry, encode_records

@@ -12,7 +12,7 @@ from random_histories import dump
 
 from ssgovern import compiled, limits
 from ssgovern.collector.ingest.span_groups import group_spans
-from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.proposals import NO_WAITER, Proposal
 from ssgovern.core.replication.runs import decode_runs, encode_run
 from ssgovern.core.storage.format import LogEntry, encode_records
 from ssgovern.core.storage.wal import _note_ends

@@ -33,7 +33,7 @@ from ssgovern.capabilities.checks.scheduler import (
 from ssgovern.capabilities.checks.settings import ChecksSettings
 from ssgovern.core.registry.health import full_checks
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.replication.primary import NO_WAITER, Proposal, Waiter
+from ssgovern.core.replication.proposals import NO_WAITER, Proposal, Waiter
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shard_of
 from ssgovern.model.health import bounded_output, parse_target

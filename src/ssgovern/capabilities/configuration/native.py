@@ -24,7 +24,7 @@ from ssgovern.capabilities.configuration.validating.group_schemas import (
     NotCachedError,
 )
 from ssgovern.capabilities.configuration.validating.validation import validate
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey, check_name
 from ssgovern.model.topics import SCHEMA, split_group, topic_of

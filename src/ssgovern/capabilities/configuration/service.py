@@ -35,7 +35,7 @@ from ssgovern.capabilities.configuration.validating.formats import (
 )
 from ssgovern.capabilities.configuration.validating.group_schemas import GroupSchemas, text_of
 from ssgovern.capabilities.configuration.validating.validation import WITH_SCHEMA, Text, Validation
-from ssgovern.core.replication.primary import Waiter
+from ssgovern.core.replication.proposals import Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

@@ -13,7 +13,7 @@ from hashlib import sha256
 from itertools import count
 from typing import Any, Literal, NamedTuple
 
-from ssgovern.capabilities.rules.checking.rewriting import flow
+from ssgovern.capabilities.rules.checking.yaml_edits import flow
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.sdk.configuration.values import ConfigVersion

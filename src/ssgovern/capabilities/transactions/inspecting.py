@@ -12,7 +12,7 @@ from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.log import Transactions, unknown
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.core.registry.sessions import shards_of
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Outcome, check_name
 from ssgovern.sdk.transactions import limits, validation

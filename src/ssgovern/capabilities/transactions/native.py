@@ -13,7 +13,7 @@ from typing import Any
 from ssgovern.capabilities.transactions import inspecting, progress
 from ssgovern.capabilities.transactions.rights import InitiatorRights
 from ssgovern.capabilities.transactions.service import TransactionService
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Outcome, ServiceKey, ShardId, check_name, check_text
 from ssgovern.sdk.transactions import limits, validation

@@ -20,7 +20,7 @@ from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
 from ssgovern.capabilities.transactions.log import Transactions
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
-from ssgovern.core.replication.primary import NO_WAITER, Waiter
+from ssgovern.core.replication.proposals import NO_WAITER, Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.runtime.hourly_warnings import HourlyWarnings

@@ -40,7 +40,7 @@ def values_of(config: ServerConfig) -> dict[str, Any]:
 def main(supervisor: Connection[Any, Any]) -> int:
     """Run a node with the configuration from the supervisor; report its progress and outcome."""
     from ssgovern.server.node.logs import set_up_logs
-    from ssgovern.server.node.server import run
+    from ssgovern.server.node.process import run
 
     def report(message: object) -> None:
         # If the supervisor is gone, this node is already stopping, so the error can be ignored.

@@ -40,8 +40,8 @@ from ssgovern.core.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.core.replication.progress import ReplicaMode, ReplicaProgress
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.core.replication.runs import Run
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import (

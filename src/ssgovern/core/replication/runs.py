@@ -28,7 +28,7 @@ from typing import Final, TypeAlias
 from ssgovern import limits
 from ssgovern.compiled import twin
 from ssgovern.core.replication.messages import Appended, AppendEntries, LogItem
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.storage.format import ENTRY, LogEntry
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId

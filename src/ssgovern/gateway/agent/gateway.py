@@ -14,7 +14,7 @@ from ssgovern.gateway.entries.gateway import (
     compile_gateway,
     services_named,
 )
-from ssgovern.gateway.reporting.settings import counted_by_entry, traced
+from ssgovern.gateway.reporting.envoy_config import counted_by_entry, traced
 from ssgovern.gateway.xds.resources import keyed
 from ssgovern.model import Instance
 from ssgovern.sdk.rules.language.model import ForwardAddress, RuleSet

@@ -16,7 +16,7 @@ from ssgovern.gateway.compiling.compiler import RETRIED_BODY_BYTES_MAX, TABLE
 from ssgovern.gateway.compiling.model import DISABLED, CompiledGuard, duration, extension
 from ssgovern.gateway.compiling.warnings import cut_response_log
 from ssgovern.gateway.envoy.bootstrap import pipe_cluster
-from ssgovern.gateway.reporting.settings import traced
+from ssgovern.gateway.reporting.envoy_config import traced
 from ssgovern.gateway.xds.resources import ADS, Json, Resources, keyed
 from ssgovern.sdk.rules.language.model import ConnectionPolicy
 

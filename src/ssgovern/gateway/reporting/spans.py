@@ -11,7 +11,7 @@ from urllib.parse import unquote
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.gateway.compiling.model import Series
-from ssgovern.gateway.reporting.settings import CALLER_HEADER, ENTRY_HEADER
+from ssgovern.gateway.reporting.envoy_config import CALLER_HEADER, ENTRY_HEADER
 from ssgovern.sdk.calls.records.counts import CALLEE_SIDE, CALLER_SIDE, CallSpan, template_of
 
 _ERRORS = {"UF": "connect", "UH": "connect", "UC": "reset", "UR": "reset", "UT": "timeout"}

@@ -22,7 +22,7 @@ from ssgovern.server.api.foreign.http import (
     text_response,
 )
 from ssgovern.server.api.foreign.topic_cache import ChangeClock
-from ssgovern.server.api.http.listening import ListenerLeft
+from ssgovern.server.api.http.cancellation import ListenerLeft
 
 TRUE, FALSE = Response(200, b"true", JSON), Response(200, b"false", JSON)
 _TRUTH = dict.fromkeys(("", "1", "t", "true"), True) | dict.fromkeys(("0", "f", "false"), False)

@@ -25,7 +25,7 @@ from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Request
-from ssgovern.server.api.http.listening import ListenerLeft
+from ssgovern.server.api.http.cancellation import ListenerLeft
 from ssgovern.wire.pb import applied_pb2
 
 _BEHIND_MS_MAX = (1 << 32) - 1

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable
 
 from ssgovern.core.registry.sessions import ServerSession
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import SessionUnknownError
 from ssgovern.model import Outcome, SessionId
 from ssgovern.server.api.native.server import NativeServer

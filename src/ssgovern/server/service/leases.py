@@ -19,7 +19,7 @@ from typing import Protocol
 
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, shards_of
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
     OutcomeUnknownError,

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.core.registry.entries import StoredInstance
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Reach
 from ssgovern.server.service.registry import RegistryService

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.model import Outcome, SessionId, ShardId
 from ssgovern.wire.pb import log_pb2
 

@@ -22,7 +22,7 @@ from ssgovern.core.registry.events import RecentEvents
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, shards_of
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import TopicChange
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,

@@ -9,7 +9,7 @@ instance again when it reconnects.
 from __future__ import annotations
 
 from ssgovern.core.registry.sessions import SessionTable
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.model import Outcome
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2

@@ -13,7 +13,7 @@ from ssgovern.core.registry.sessions import Connection, ServerSession, SessionCo
 from ssgovern.core.registry.snapshot import Captured, capture
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import CatchUp, TopicChange
-from ssgovern.core.replication.primary import NO_WAITER, Waiter
+from ssgovern.core.replication.proposals import NO_WAITER, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of

@@ -36,7 +36,7 @@ from ssgovern.core.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.runs import append_of, appended_of

@@ -16,8 +16,8 @@ from ssgovern.core.replication.messages import (
     Member,
     ProposeInSync,
 )
-from ssgovern.core.replication.primary import Proposal, Waiter
 from ssgovern.core.replication.progress import ReplicaProgress
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import NodeId

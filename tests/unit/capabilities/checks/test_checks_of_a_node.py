@@ -14,7 +14,7 @@ from ssgovern import HealthCheck, connect, limits
 from ssgovern.capabilities.checks import limits as check_limits
 from ssgovern.capabilities.checks.scheduler import CheckChange, CheckResult
 from ssgovern.core.registry.health import full_checks
-from ssgovern.core.replication.primary import NO_WAITER
+from ssgovern.core.replication.proposals import NO_WAITER
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
 from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar

@@ -17,10 +17,10 @@ from ssgovern.capabilities.rollouts.judging import baseline, verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutWarning
-from ssgovern.capabilities.rollouts.spelling import read_steps
 from ssgovern.capabilities.rollouts.starting import completed
 from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.states.transitions import Seen
+from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError

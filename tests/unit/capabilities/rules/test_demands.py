@@ -9,9 +9,9 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
+from ssgovern.capabilities.rules.checking.collisions import takeover
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.checking.takeovers import takeover
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.rules.language.entries import entries_at
 from ssgovern.sdk.rules.language.matching import compile_match

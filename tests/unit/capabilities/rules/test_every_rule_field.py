@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.checking.rewriting import rewritten
 from ssgovern.capabilities.rules.checking.source import read_yaml
+from ssgovern.capabilities.rules.checking.yaml_edits import rewritten
 from ssgovern.capabilities.rules.console import forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, RuleField
 from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS, sentence

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern.capabilities.rules.checking.documents import check_text
-from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.checking.source import read_yaml
+from ssgovern.capabilities.rules.checking.yaml_edits import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, forms
 from ssgovern.capabilities.rules.console.fields import FORMS
 from ssgovern.capabilities.rules.console.rows import follower_rows, written_rules

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from support.builders import epoch_started, sole_primary
 
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
 

@@ -23,7 +23,7 @@ from ssgovern.core.replication.messages import (
     ShardEntry,
     StepDown,
 )
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.errors import OverloadedError, ShardMovedError, ShardUnavailableError

@@ -9,7 +9,7 @@ import weakref
 import uvloop
 from support.waiting import until
 
-from ssgovern.server.api.http.listening import left
+from ssgovern.server.api.http.cancellation import left
 from ssgovern.server.api.http.port.server import HttpServer
 
 

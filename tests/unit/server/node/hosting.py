@@ -41,7 +41,7 @@ from ssgovern.core.replication.messages import (
     Message,
     ShardEntry,
 )
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import COMMITTED, LogEntry
 from ssgovern.core.storage.wal import Wal

@@ -11,7 +11,7 @@ import pytest
 from support.builders import epoch_started, registered, sole_primary
 
 from ssgovern import limits
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import (

@@ -10,7 +10,7 @@ from support.nodes import run_world
 
 from ssgovern import limits
 from ssgovern.core.replication.messages import Assigned, Member
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry

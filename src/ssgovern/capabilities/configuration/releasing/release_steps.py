@@ -14,7 +14,7 @@ from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
 from ssgovern.capabilities.configuration.releasing.releases import attempt_to_wire
-from ssgovern.core.replication.primary import Waiter
+from ssgovern.core.replication.proposals import Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ServiceKey, ShardId, check_name, check_text, shard_of
 from ssgovern.model.topics import topic_of

@@ -18,7 +18,7 @@ from ssgovern.capabilities.configuration.releasing.releases import (
     attempt_to_wire,
 )
 from ssgovern.capabilities.configuration.service import ConfigService
-from ssgovern.core.replication.primary import NO_WAITER
+from ssgovern.core.replication.proposals import NO_WAITER
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.model.topics import split_group, topic_of

@@ -12,7 +12,7 @@ import click
 
 from ssgovern.capabilities.configuration.commands.text import read_text
 from ssgovern.capabilities.rollouts.judging.signs import SignName
-from ssgovern.capabilities.rollouts.spelling import read_steps
+from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command

@@ -14,7 +14,7 @@ from ssgovern.capabilities.rollouts.http import operations_for
 from ssgovern.capabilities.rollouts.judging import verdicts
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
-from ssgovern.capabilities.rollouts.spelling import read_steps
+from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of

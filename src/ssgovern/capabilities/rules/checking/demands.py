@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ssgovern.capabilities.rules.checking.takeovers import takeover
+from ssgovern.capabilities.rules.checking.collisions import takeover
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.sdk.rules.language.entries import ANY_HOST
 from ssgovern.sdk.rules.language.items import DocumentName

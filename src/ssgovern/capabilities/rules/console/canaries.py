@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.checking.rewriting import flow
+from ssgovern.capabilities.rules.checking.yaml_edits import flow
 from ssgovern.capabilities.rules.console.fields import STICKY
 from ssgovern.capabilities.rules.console.forms import Plain, as_list, filled, one_or_list
 from ssgovern.errors import InvalidArgumentError

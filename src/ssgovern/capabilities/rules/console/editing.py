@@ -19,7 +19,7 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.items_for import PUBLISH
-from ssgovern.capabilities.rules.checking.rewriting import flow, rewritten, without_rule
+from ssgovern.capabilities.rules.checking.yaml_edits import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from ssgovern.capabilities.rules.checking.rewriting import rewritten
+from ssgovern.capabilities.rules.checking.yaml_edits import rewritten
 from ssgovern.capabilities.rules.console import canaries, forms, sentences
 from ssgovern.capabilities.rules.console.fields import STICKY
 from ssgovern.capabilities.rules.enforcement.followers import (

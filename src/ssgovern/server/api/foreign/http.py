@@ -28,7 +28,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
-from ssgovern.server.api.http.listening import ListenerLeft, Listeners
+from ssgovern.server.api.http.cancellation import ListenerLeft, Listeners
 from ssgovern.server.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.server.api.http.request import OPENED_EXTENSION, TIME_EXTENSION, headers_of

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from ssgovern.core.registry.sessions import ServerSession
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome
 from ssgovern.server.api.native import replies

@@ -21,7 +21,7 @@ from ssgovern import limits
 from ssgovern.capability import with_component
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.registry.subscriptions import SubscriptionTable
-from ssgovern.core.replication.primary import Proposal, Waiter
+from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.errors import (
     OverloadedError,
     PermissionDeniedError,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from ssgovern.compiled import twin
-from ssgovern.core.replication.primary import Proposal
+from ssgovern.core.replication.proposals import Proposal
 from ssgovern.model import DONE, Outcome
 from ssgovern.wire.codec import encode, error_to_wire
 from ssgovern.wire.frames import MessageType

@@ -19,7 +19,7 @@ from ssgovern.compiled import twin
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.messages import LogItem
-from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.proposals import NO_WAITER, Proposal
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.model import ShardId
 from ssgovern.server.node.shards.hosted import HostedShard, HostedShards

@@ -44,7 +44,7 @@ from ssgovern.core.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.core.replication.primary import NO_WAITER, Proposal
+from ssgovern.core.replication.proposals import NO_WAITER, Proposal
 from ssgovern.core.replication.replica import ReplicaLog
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.core.replication.runs import Held, Run, append_of, appended_of

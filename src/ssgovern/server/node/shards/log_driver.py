@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from ssgovern import limits
 from ssgovern.compiled import twin
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.replication.primary import NO_WAITER, Proposal, Waiter
+from ssgovern.core.replication.proposals import NO_WAITER, Proposal, Waiter
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import ENTRY, LogEntry, committed_record

@@ -18,8 +18,8 @@ from starlette.types import Receive, Send
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
+from ssgovern.server.api.http.cancellation import left
 from ssgovern.server.api.http.console.rendering import View
-from ssgovern.server.api.http.listening import left
 from ssgovern.transport.shares import Shares
 
 Make = Callable[[], Awaitable[View]]

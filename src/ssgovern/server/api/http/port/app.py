@@ -34,9 +34,9 @@ from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.bodies import Health, Problem
+from ssgovern.server.api.http.cancellation import ListenerLeft, Listeners
 from ssgovern.server.api.http.console.extensions import form_bytes_max
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.listening import ListenerLeft, Listeners
 from ssgovern.server.api.http.openapi import openapi_document
 from ssgovern.server.api.http.operation import Operation
 from ssgovern.server.api.http.operations import DOCUMENT_PATH, OPERATIONS
