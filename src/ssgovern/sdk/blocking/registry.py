@@ -30,6 +30,8 @@ from ssgovern.sdk.transactions.blocking import BlockingTransactionCalls
 class Registry(BlockingConfigCalls, BlockingTransactionCalls):
     """The blocking form of `ssgovern.Registry`. Made by `connect`, used with `with`."""
 
+    __module__ = "ssgovern.blocking"
+
     def __init__(self, make: Callable[[], client.Registry]) -> None:
         self._make = make
         self._thread: LoopThread | None = None

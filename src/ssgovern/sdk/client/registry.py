@@ -108,6 +108,8 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
     Entering it does not wait for a node: the first request does, up to its deadline.
     """
 
+    __module__ = "ssgovern"
+
     def __init__(
         self,
         addresses: str | Sequence[str] | None,

@@ -29,6 +29,8 @@ OnChange = Callable[[T, T], object]
 class Config(Generic[T]):
     """The present value of an item. Made by `Registry.config`."""
 
+    __module__ = "ssgovern"
+
     def __init__(
         self, source: ItemSource, topic: ServiceKey, reader: Reader[T], default: T | None
     ) -> None:

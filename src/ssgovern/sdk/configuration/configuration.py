@@ -59,6 +59,8 @@ real one, so an unreadable item counts as arrived and does not hold up the relea
 class Configuration(Approving, ReleaseCalls):
     """Publishes, reads and lists a namespace's items. Get it from `Registry.configuration`."""
 
+    __module__ = "ssgovern"
+
     def __init__(self, client: CapabilityClient) -> None:
         self._client = client
 

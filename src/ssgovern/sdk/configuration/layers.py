@@ -95,6 +95,8 @@ def scoped_items(
 class ConfigLayers(Generic[T]):
     """The merged value of several items. Made by `Registry.config_layers`."""
 
+    __module__ = "ssgovern"
+
     def __init__(
         self,
         source_of: Callable[[str], ItemSource],

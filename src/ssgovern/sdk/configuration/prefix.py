@@ -42,6 +42,8 @@ class ConfigChange(Generic[T]):
 class ConfigPrefix(Generic[T]):
     """The values of all items under a prefix. Made by `Registry.config_prefix`."""
 
+    __module__ = "ssgovern"
+
     def __init__(self, source: ItemSource, pattern: Pattern, reader: Reader[T]) -> None:
         self.prefix = pattern.prefix
         self.values: Mapping[str, T] = MappingProxyType({})

@@ -89,6 +89,8 @@ class ResourceHandlers:
 class Resource(ResourceHandlers):
     """Something that takes part in transactions. Made by `Registry.resource`."""
 
+    __module__ = "ssgovern"
+
     async def join(self, payload: object = None) -> Any:
         """Add a TCC branch to the present transaction, run `do` here, and return its result.
 

@@ -25,6 +25,8 @@ _NO_DETAILS = pb.Order()
 class Step:
     """One instruction for one branch of a transaction. It may be repeated, or arrive late."""
 
+    __module__ = "ssgovern"
+
     __slots__ = (
         "_client",
         "_details",

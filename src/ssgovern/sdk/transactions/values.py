@@ -29,6 +29,8 @@ class Refused(Exception):  # noqa: N818 - it is an answer, and no fault
     The SDK raises it where a transaction has been undone, and so cannot go on.
     """
 
+    __module__ = "ssgovern"
+
 
 class StepResults(dict[str, Any]):
     """What steps have returned, by resource. A resource's second step is `NAME#2`, and so on."""

@@ -32,6 +32,8 @@ They are assumed to have one common cause that lies outside the instances.
 class Strategy(StrEnum):
     """How `choose` picks the instance for the next call."""
 
+    __module__ = "ssgovern"
+
     WEIGHTED_RANDOM = "weighted_random"
     ROUND_ROBIN = "round_robin"
     LEAST_RECENTLY_FAILED = "least_recently_failed"

@@ -172,6 +172,8 @@ class _Following(Generic[T]):
 class Subscription(_Following[ServiceKey]):
     """The instances of one service, kept up to date."""
 
+    __module__ = "ssgovern"
+
     def __init__(
         self,
         watches: Watches,
@@ -243,6 +245,8 @@ class Subscription(_Following[ServiceKey]):
 
 class PrefixSubscription(_Following[Pattern]):
     """The instances of all services whose names start with a prefix, kept up to date."""
+
+    __module__ = "ssgovern"
 
     def __init__(
         self, watches: Watches, target: Pattern, runtime: Runtime, *, timeout_s: float

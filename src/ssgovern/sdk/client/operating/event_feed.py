@@ -70,6 +70,8 @@ class _Cursor:
 class EventFeed:
     """A stream of new events. Use with `async with`; iterate, or call `next_event`."""
 
+    __module__ = "ssgovern"
+
     def __init__(
         self, session: ClientSession, request: native_pb2.EventsRequest, newest: int
     ) -> None:

@@ -21,6 +21,8 @@ from ssgovern.wire.pb import native_pb2
 class EventKind(StrEnum):
     """The type of an event."""
 
+    __module__ = "ssgovern"
+
     REGISTERED = "registered"
     REPLACED = "replaced"
     DEREGISTERED = "deregistered"

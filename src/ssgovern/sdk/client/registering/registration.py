@@ -111,6 +111,8 @@ class Registration:
     With `wait=False`, the instance may not be registered yet: see `is_registered` and `error`.
     """
 
+    __module__ = "ssgovern"
+
     __slots__ = ("_pending", "_registry", "instance", "key", "revision")
 
     def __init__(

@@ -11,7 +11,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, ClassVar, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, check_key
@@ -37,8 +37,10 @@ class Api:
     Without one, the object creates its own on first use.
     """
 
-    _base_url: ClassVar[str] = ""
-    _services: ClassVar[Mapping[str, str]]
+    __module__ = "ssgovern"
+
+    _base_url = ""
+    _services = dict[str, str]()  # noqa: RUF012 (an annotation would not resolve in `ssgovern`)
 
     def __init_subclass__(
         cls, *, service: str = "", group: str = DEFAULT_GROUP, scheme: str = "http", **rest: Any
