@@ -10,7 +10,13 @@ import sys
 
 import grimp
 
-DESCRIPTORS = {"ssgovern.capability", "ssgovern.server.api.http.console.extensions"}
+DESCRIPTORS = {
+    "ssgovern.capability",
+    "ssgovern.cli.components",
+    "ssgovern.server.components",
+    "ssgovern.sim.components",
+    "ssgovern.server.api.http.console.extensions",
+}
 """These modules state the types of components that their importers define. Only their imports at
 run time count.
 """

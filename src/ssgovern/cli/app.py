@@ -18,7 +18,7 @@ from typing import Any, NoReturn
 import click
 from click.shell_completion import CompletionItem
 
-from ssgovern.capability import as_component, capabilities
+from ssgovern.cli.components import CommandComponents
 from ssgovern.cli.early_options import moved_behind_command
 from ssgovern.cli.exits import (
     EXIT_FAILED,
@@ -29,6 +29,7 @@ from ssgovern.cli.exits import (
 )
 from ssgovern.cli.output import print_json
 from ssgovern.cli.overview import EXAMPLES, under_headings
+from ssgovern.components import as_component, installed
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.version import __version__
 
@@ -74,7 +75,7 @@ _OPERATOR_COMMANDS = {
 @cache
 def _commands() -> Mapping[str, tuple[Callable[[], click.Command] | str, str]]:
     """Map each command name to its component or its `module:attribute`, and its short help."""
-    provided = [each.commands for each in capabilities().values()]
+    provided = [each.commands for each in installed(CommandComponents).values()]
     return {
         **_FIRST_COMMANDS,
         **{name: each for some in provided for name, each in some.items()},

@@ -7,10 +7,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib import import_module
-from importlib.util import find_spec
+from pathlib import Path
 
 from ssgovern import limits
-from ssgovern.capability import built_in_by_package
 from ssgovern.core.storage.recovery import WalRecovery
 from ssgovern.sim.world import streams
 
@@ -53,8 +52,11 @@ def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
 
     This works because a process runs one world at a time, and limits are read at each use.
     """
-    of_capabilities = filter(find_spec, (f"{package}.limits" for package in built_in_by_package()))
-    modules = (limits, streams, WalRecovery, *map(import_module, of_capabilities))
+    root = Path(limits.__file__).parent
+    modules: list[object] = [limits, streams, WalRecovery]
+    for folder in ("sdk", "capabilities", "protocols"):
+        names = sorted(each.parent.name for each in root.glob(f"{folder}/*/limits.py"))
+        modules += (import_module(f"ssgovern.{folder}.{name}.limits") for name in names)
     owners = {name: next(each for each in modules if hasattr(each, name)) for name in knobs}
     before = {name: getattr(owner, name) for name, owner in owners.items()}
     for name, value in knobs.items():

@@ -1,6 +1,6 @@
 """Outgoing links to other nodes: dialling, handshake, pings and reconnects.
 
-A link carries requests and pushes in one direction; `ssgovern.server.api.native.peer` is the accepting
+A link carries requests and pushes in one direction; `server.api.native.peer` is the accepting
 end. Invariants:
 - There is at most one link to each node, and it carries no traffic before mutual authentication.
 - The write buffer is bounded; pushes beyond the limit are dropped.

@@ -15,7 +15,8 @@ import hashlib
 from collections.abc import Callable
 
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
-from ssgovern.capability import with_component
+from ssgovern.capability import Capability
+from ssgovern.components import with_component
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
 from ssgovern.sdk.configuration.documents import version_from_wire, versions_in
@@ -72,7 +73,7 @@ class CachedItems:
         self._items: dict[ServiceKey, CachedItem] = {}
         self._derived: list[DerivedItems] = [
             derived_items(context)
-            for _, derived_items in with_component(lambda each: each.derived_items)
+            for _, derived_items in with_component(Capability, lambda each: each.derived_items)
         ]
 
     async def open(self, caller: Caller, key: ServiceKey) -> CachedItem:

@@ -19,6 +19,7 @@ from ssgovern.errors import (
     error_from_wire,
 )
 from ssgovern.model import instance_id
+from ssgovern.sdk.telemetry.limits import TELEMETRY_CONNECT_MS
 from ssgovern.transport.causes import first_cause
 from ssgovern.transport.tls import Trust
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
@@ -78,7 +79,7 @@ async def post(
     """
     address = instance_id(collector.host, collector.port)
     context, name = trust or (False, None)
-    connect_s = telemetry_TELEMETRY_CONNECT_MS / 1000.0
+    connect_s = TELEMETRY_CONNECT_MS / 1000.0
     try:
         request = httpx.Request(
             "POST",

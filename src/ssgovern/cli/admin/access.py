@@ -10,13 +10,14 @@ from datetime import UTC, datetime
 
 import click
 
-from ssgovern.capability import capabilities
 from ssgovern.cli.admin.access_init import init, read_password
+from ssgovern.cli.components import CommandComponents
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.cli.saved_logins import token_variable
+from ssgovern.components import installed
 from ssgovern.sdk.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.server.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
@@ -283,7 +284,7 @@ async def list_roles(target: Target) -> int:
     else:
         rows = [
             (f"{name} (built in)", "*", "*", ", ".join(actions))
-            for each in capabilities().values()
+            for each in installed(CommandComponents).values()
             for name, actions in each.roles.items()
         ]
         rows += [("admin (built in)", "*", "*", "all")]

@@ -11,12 +11,13 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
 from statistics import median_low
 
-from ssgovern.capability import with_component
 from ssgovern.cli.cluster.health import ask_health, status_of
+from ssgovern.cli.components import CommandComponents
 from ssgovern.cli.connection import connected
 from ssgovern.cli.doctor import reaching
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit, namespaces_of
 from ssgovern.cli.options import Target
+from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.runtime.tasks import TaskGroup
@@ -119,7 +120,10 @@ async def _check_contents(
     clients = [registry._scoped(name, None) for name in names[:_NAMESPACES_MAX]]
     visit = DoctorVisit(clients, status, facts, median_low(times), found.notes.__setitem__)
     checks: dict[str, DoctorCheck] = {"access": _access, "denials": _denials}
-    checks |= {c.name or "registry": check for c, check in with_component(lambda c: c.doctor)}
+    checks |= {
+        c.name or "registry": check
+        for c, check in with_component(CommandComponents, lambda c: c.doctor)
+    }
     async with TaskGroup() as group:
         tasks = [group.create_task(_run(name, check, visit)) for name, check in checks.items()]
     findings = [finding for task in tasks for finding in task.result()]

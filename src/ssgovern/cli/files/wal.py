@@ -10,13 +10,13 @@ from pathlib import Path
 
 import click
 
-from ssgovern.capability import has_part, make_part
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.output import Cell, bytes_text, print_facts, print_json, print_table, visible
 from ssgovern.core.registry.parts import Described
 from ssgovern.core.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.runtime.real import RealDisk
+from ssgovern.server.components import has_part, make_part
 from ssgovern.wire.codec import MALFORMED, key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 

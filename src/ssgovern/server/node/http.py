@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.hosts import folded
@@ -22,6 +22,7 @@ from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.auth import Gate
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.health.findings import Health
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import is_loopback, parse_address
@@ -142,7 +143,7 @@ def connections_max(config: ServerConfig, descriptors: int) -> int:
 
 def _of_capabilities(node: Node) -> Families:
     if node.listening:
-        for capability, families in with_component(lambda each: each.metrics):
+        for capability, families in with_component(NodeComponents, lambda each: each.metrics):
             yield from families(node.server.services[capability.name])
 
 

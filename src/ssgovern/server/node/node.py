@@ -16,8 +16,8 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from ssgovern.capability import capabilities
 from ssgovern.compiled import HOT_PATH
+from ssgovern.components import installed
 from ssgovern.core.controller.access import AccessState
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import SessionTable, SessionTiming
@@ -45,6 +45,7 @@ from ssgovern.server.api.native import audit as auditing
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.audit_log import AuditLog
 from ssgovern.server.node.access.commands import AccessCommands, Requester
@@ -623,7 +624,7 @@ class Node:
 
     async def _begin_capabilities(self, group: TaskGroup) -> Lifecycle:
         config, lifecycle = self._config, Lifecycle(group)
-        for name, capability in capabilities().items():
+        for name, capability in installed(NodeComponents).items():
             settings = config.section(name) if capability.settings else None
             run: Run
             if capability.has_older_hooks:

@@ -7,13 +7,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pkgutil import resolve_name
 from typing import Any
 
-from ssgovern.capability import AnyCapability
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.lifecycle import RunContext
 
 
 @asynccontextmanager
 async def run_older_hooks(
-    capability: AnyCapability, node: object, context: RunContext[Any, Any]
+    capability: NodeComponents[Any, Any], node: object, context: RunContext[Any, Any]
 ) -> AsyncIterator[None]:
     """Call each hook at its own time, with its own arguments."""
     if capability.configure:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import capabilities, with_component
+from ssgovern.components import installed, with_component
 from ssgovern.core.controller.access import (
     ADMIN,
     ANY,
@@ -33,15 +33,16 @@ from ssgovern.errors import (
 from ssgovern.model import Demand, Reach, ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group, topic_of
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.service.node_tokens import BEGIN, NodeTokens, VerifiedNode
 from ssgovern.server.service.roles import ACTIONS, BUILT_IN, role_named
 from ssgovern.server.service.token_uses import TokenUseTracker
 from ssgovern.wire.pb import model_pb2, native_pb2
 
-TO_READ = {each.name: each.reads or ADMIN for each in capabilities().values()}
+TO_READ = {each.name: each.reads or ADMIN for each in installed(NodeComponents).values()}
 """The action required to read a topic, by capability name."""
 _ON_STORED_DATA = frozenset(
-    action for each in capabilities().values() if each.part for action in each.actions
+    action for each in installed(NodeComponents).values() if each.part for action in each.actions
 )
 """The actions on what capabilities store, such as configuration items.
 
@@ -372,7 +373,7 @@ class Access:
         self, principal: Principal | None, key: ServiceKey, instance: model_pb2.Instance
     ) -> None:
         """Raise unless a principal may use the other names that a registration gives itself."""
-        owner = capabilities().get(instance.foreign.protocol) if self.enforced else None
+        owner = installed(NodeComponents).get(instance.foreign.protocol) if self.enforced else None
         if owner is not None and owner.instance_demands is not None:
             for demand in owner.instance_demands()(key, instance):
                 self.check_demand(principal, demand)
@@ -595,7 +596,7 @@ _EVERYTHING = ServiceKey(ANY, ANY, ANY)
 
 def _implied_by(granted: Mapping[str, list[ServiceKey]]) -> dict[str, Reach]:
     found: dict[str, list[ServiceKey]] = {}
-    for _, implied_rights in with_component(lambda each: each.implied_rights):
+    for _, implied_rights in with_component(NodeComponents, lambda each: each.implied_rights):
         for action, patterns in granted.items():
             for pattern in patterns:
                 for implied, services in implied_rights(action, pattern):

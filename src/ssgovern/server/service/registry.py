@@ -16,7 +16,6 @@ from functools import partial
 from typing import Protocol
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.entries import NO_SESSION, Service
 from ssgovern.core.registry.events import RecentEvents
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, shards_of
@@ -39,6 +38,7 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
+from ssgovern.server.components import make_part
 from ssgovern.server.service import sizes, validation
 from ssgovern.server.service.companions import companions_of
 from ssgovern.server.service.directories import Directories

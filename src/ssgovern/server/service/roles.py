@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import MappingProxyType
 
-from ssgovern.capability import capabilities
+from ssgovern.components import installed
 from ssgovern.core.controller.access import ADMIN, ANY, AccessState, Grant, Role
+from ssgovern.server.components import NodeComponents
 
-ACTIONS = (*(action for each in capabilities().values() for action in each.actions), ADMIN)
+ACTIONS = (
+    *(action for each in installed(NodeComponents).values() for action in each.actions),
+    ADMIN,
+)
 """All actions that a role can grant, in display order. No action implies another."""
 
 
@@ -22,7 +26,7 @@ BUILT_IN: Mapping[str, Role] = MappingProxyType(
         for role in (
             *(
                 _everywhere(name, *actions)
-                for each in capabilities().values()
+                for each in installed(NodeComponents).values()
                 for name, actions in each.roles.items()
             ),
             _everywhere(ADMIN, *ACTIONS),

@@ -11,7 +11,6 @@ from functools import lru_cache
 from typing import Protocol
 
 from ssgovern import limits
-from ssgovern.capability import has_part
 from ssgovern.core.registry.subscriptions import MaskedPattern, Target, within
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SessionForeignError
 from ssgovern.model import (
@@ -35,6 +34,7 @@ from ssgovern.model import (
 from ssgovern.model.hosts import without_brackets
 from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
 from ssgovern.model.topics import is_service, split_group
+from ssgovern.server.components import has_part
 from ssgovern.server.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.codec import decode, encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2

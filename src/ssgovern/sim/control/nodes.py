@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from ssgovern.capability import with_entries
 from ssgovern.core.controller.codec import in_sync_to_wire, resigned_to_wire
 from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.core.controller.replicas import InSyncRequest, Resigned
@@ -24,6 +23,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.components import with_entries
 from ssgovern.server.node.candidate.controller_driver import ControllerDriver
 from ssgovern.server.node.candidate.founding import Claim
 from ssgovern.server.node.membership.member_driver import MemberDriver

@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
+from ssgovern.sim.components import SimulatedComponents
 from ssgovern.sim.judges.ledger import PartLedger
 
 if TYPE_CHECKING:
@@ -34,5 +35,5 @@ def judged() -> Mapping[str, Judged]:
     """Return the simulator support of every capability, by capability name."""
     return {
         capability.name: support
-        for capability, support in with_component(lambda each: each.simulated)
+        for capability, support in with_component(SimulatedComponents, lambda each: each.simulated)
     }

@@ -1,6 +1,6 @@
 """A reference model of the registry, built from every committed log entry.
 
-The model is deliberately simple, and shares only the protobuf messages with `ssgovern.core.registry`. So
+The model is deliberately simple, and shares only the protobuf messages with `core.registry`. So
 a bug in the registry goes unnoticed only if the model has the same bug. The model survives node
 crashes and keeps the state of every service at every revision.
 
@@ -18,9 +18,10 @@ from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.core.registry.parts import Part
 from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, shard_of
+from ssgovern.sim.components import SimulatedComponents
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_OWNERLESS_MARKS
@@ -45,7 +46,7 @@ class PartLedger(Protocol):
 def _part_ledgers() -> Mapping[str, Callable[[], PartLedger]]:
     return {
         capability.name: support.ledger
-        for capability, support in with_component(lambda each: each.simulated)
+        for capability, support in with_component(SimulatedComponents, lambda each: each.simulated)
     }
 
 

@@ -89,15 +89,18 @@ def test_descriptors_import_no_component() -> None:
     """Finding the capabilities loads only their descriptors, and every component can be loaded."""
     program = """
 import dataclasses, sys
-from ssgovern.capability import built_in_by_package, capabilities
+from ssgovern.capability import capabilities
 found = capabilities().values()
 loaded = {name for name in sys.modules if name.startswith("ssgovern.")}
-print(*sorted(loaded - built_in_by_package().keys()))
+print(*sorted(name for name in loaded if not hasattr(sys.modules[name], "CAPABILITY")))
 for each in found:
     components = [getattr(each, f.name) for f in dataclasses.fields(each) if f.default is None]
     for load in (*filter(None, components), *(load for load, _ in each.commands.values())):
         assert load() is not None
 """
     output = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120)
-    expected = {"ssgovern.capabilities", "ssgovern.capability", "ssgovern.errors"}
-    assert set(output.split()) - {"ssgovern.version"} == expected
+    assert {name.removeprefix("ssgovern.") for name in output.split()} == {
+        *("version", "moved_modules", "errors", "components", "capability"),
+        *("capabilities", "protocols", "bridges", "server", "cli", "sim"),
+        *("server.components", "cli.components", "sim.components"),
+    }

@@ -20,7 +20,8 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
     SystemChanges,
     command_line,
 )
-from ssgovern.capability import with_component
+from ssgovern.capability import Capability
+from ssgovern.components import with_component
 from ssgovern.model import SHARDS, ServiceKey, ShardId
 from ssgovern.model.topics import SCHEMA, split_group
 from ssgovern.sdk.rules.language.items import NAMESPACE_WIDE, DocumentName
@@ -57,7 +58,7 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
         and (not scan.services or _owner(item.key.service) in owners)
     ]
     items.sort(key=lambda each: -each.published_at_ms)
-    hiding = [source.hides for _, source in with_component(lambda each: each.changes)]
+    hiding = [source.hides for _, source in with_component(Capability, lambda each: each.changes)]
     versions = _versions_since(items, scan.since_ms)
     found = []
     for count, (item, version) in enumerate(islice(versions, limits.CHANGES_VERSIONS_MAX)):

@@ -27,7 +27,8 @@ from ssgovern.capabilities.telemetry.queries import TelemetryQuery, TopologyQuer
 from ssgovern.capabilities.telemetry.service import TelemetryService, lacks_collector, visible_in
 from ssgovern.capabilities.telemetry.subscribed import Subscriptions, ask_clients, item_readers
 from ssgovern.capabilities.telemetry.time_ranges import range_ms
-from ssgovern.capability import with_component
+from ssgovern.capability import Capability
+from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.model.names import SYSTEM_NAMESPACE
@@ -112,7 +113,7 @@ async def list_changes(
         partial(instances.from_calls, ask, scope, query.limit),
         partial(instances.from_registry, cluster_client, scope, query.limit, rights.services),
     ]
-    for _, source in with_component(lambda each: each.changes):
+    for _, source in with_component(Capability, lambda each: each.changes):
         sources.append(partial(_from_capability, source, cluster_client, scope))
     async with TaskGroup() as tasks:
         asking = [tasks.create_task(_or_missing(each)) for each in sources]
@@ -121,7 +122,7 @@ async def list_changes(
     asked = instances.without_undoing_rollouts(instances.without_repeats(asked))
     found = sorted(filter(rights.allow, asked), key=lambda each: -each.time_ms)
     shown = [_with_visible_readers(each, rights) for each in found[: query.limit]]
-    for _, source in with_component(lambda each: each.changes):
+    for _, source in with_component(Capability, lambda each: each.changes):
         parts.append(await _or_missing(partial(_judged, source, cluster_client, shown)))
         shown = parts[-1].changes or shown
     return SystemChanges(

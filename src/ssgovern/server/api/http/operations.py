@@ -9,10 +9,11 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.endpoints import activity, cluster
 from ssgovern.server.api.http.operation import COMMANDING, FORWARDED, PREFIX, UNSTATED, Operation
+from ssgovern.server.components import NodeComponents
 
 DOCUMENT_PATH = f"{PREFIX}/openapi.json"
 
@@ -153,5 +154,7 @@ def _with_right(operation: Operation) -> Operation:
     return replace(operation, action="read")
 
 
-_OF_CAPABILITIES = (each for _, table in with_component(lambda e: e.http) for each in table)
+_OF_CAPABILITIES = (
+    each for _, table in with_component(NodeComponents, lambda e: e.http) for each in table
+)
 OPERATIONS = tuple(map(_with_right, (*_OF_CAPABILITIES, *_OF_NODES)))

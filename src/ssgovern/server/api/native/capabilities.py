@@ -18,7 +18,7 @@ from typing import Any, Generic, TypeVar, TypeVarTuple
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.registry.subscriptions import SubscriptionTable
 from ssgovern.core.replication.proposals import Proposal, Waiter
@@ -33,6 +33,7 @@ from ssgovern.model import Outcome, Reach, ServiceKey
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import NativeConnection
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.service.access import Access, Principal
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.receiver import PushReceiver
@@ -335,7 +336,8 @@ class _OutcomeReply:
 def services(registry: RegistryService) -> dict[str, Any]:
     """Create a node's service object for each capability, by capability name."""
     return {
-        each.name: service(registry) for each, service in with_component(lambda each: each.service)
+        each.name: service(registry)
+        for each, service in with_component(NodeComponents, lambda each: each.service)
     }
 
 
@@ -343,7 +345,7 @@ def services(registry: RegistryService) -> dict[str, Any]:
 def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     return {
         (capability.name, name): operation
-        for capability, table in with_component(lambda each: each.operations)
+        for capability, table in with_component(NodeComponents, lambda each: each.operations)
         for name, operation in table.items()
     }
 

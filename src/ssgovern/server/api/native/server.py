@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 
 from ssgovern import limits
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.errors import (
     Cause,
     InvalidArgumentError,
@@ -41,6 +41,7 @@ from ssgovern.server.api.native.parking import Parking
 from ssgovern.server.api.native.peer import PeerAcceptor
 from ssgovern.server.api.native.replies import RetryEnd
 from ssgovern.server.api.read_queue import ReadQueue
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.push import PushService
@@ -81,7 +82,7 @@ class NativeServer:
         MessageType.CAPABILITY: capabilities.answer,
         **{
             type_: each
-            for _, table in with_component(lambda each: each.handlers)
+            for _, table in with_component(NodeComponents, lambda each: each.handlers)
             for type_, each in table.items()
         },
     }

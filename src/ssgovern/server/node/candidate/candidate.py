@@ -10,7 +10,6 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 
-from ssgovern.capability import with_entries
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.core.controller.rows import NOBODY
@@ -20,6 +19,7 @@ from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import NodeId, ShardMap
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.components import with_entries
 from ssgovern.server.node.access.store import founding_access
 from ssgovern.server.node.candidate.controller_driver import ControllerDriver
 from ssgovern.server.node.candidate.founding import Claim, claims_of

@@ -1,7 +1,7 @@
 """A node's configuration keys, with their types, limits and defaults.
 
 The key `session.ttl_ms` can be set in three ways: as `ttl_ms` under `[session]` in the file, by the
-variable `SS_GOVERN_SESSION_TTL_MS`, or by the flag `--session-ttl-ms`. `ssgovern.server.node.config.load`
+variable `SS_GOVERN_SESSION_TTL_MS`, or by the flag `--session-ttl-ms`. `load.py`
 reads all three. Relative paths are relative to the working directory of the process.
 """
 
@@ -18,10 +18,11 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 from pydantic.fields import FieldInfo
 
 from ssgovern import limits
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.core.replication.messages import ACKS_ALL
 from ssgovern.errors import ConfigError
 from ssgovern.model.names import DEFAULT_NAMESPACE
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.config import values
 from ssgovern.server.node.config.topology import (
     Address,
@@ -626,7 +627,7 @@ class ServerConfig(Section):
 def _sections() -> dict[str, type[Section]]:
     return {
         capability.name: section
-        for capability, section in with_component(lambda each: each.settings)
+        for capability, section in with_component(NodeComponents, lambda each: each.settings)
     }
 
 

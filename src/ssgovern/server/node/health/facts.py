@@ -9,8 +9,9 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ssgovern.capability import with_component
+from ssgovern.components import with_component
 from ssgovern.runtime.file_reader import in_thread
+from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import ConfigFaultsError
 from ssgovern.server.node.health import machine
@@ -83,7 +84,7 @@ class OwnFacts:
         self._add_files(facts)
         for (port, shortage), episode in self.overload.recent().items():
             facts.overloads.add(shortage=shortage, port=port, turned_away=episode.turned_away)
-        for capability, add in with_component(lambda each: each.facts):
+        for capability, add in with_component(NodeComponents, lambda each: each.facts):
             add(self.server.services[capability.name], facts)
         if is_thorough:
             facts.machine.CopyFrom(await self._machine(settings))

@@ -21,9 +21,10 @@ _WARNING_CHARS_MAX = 500
 _HASHED = ("access.admin_token_hash",)
 _TOKEN = re.compile(r"\bss[a-z]_[\w-]{8,}[\w.-]*")
 _URL = re.compile(r"(\w{2,10}://)(?:[^\s/]*@)?([^\s/?#]*)([/?#]\S+)?")
-_PACKAGE = Path(__file__).parents[2]
+_PACKAGE = Path(__file__).parents[3]
 _CORE = tuple(
-    f"{_PACKAGE / folder}/" for folder in ("node", "transport", "storage", "runtime", "api/native")
+    f"{_PACKAGE / folder}/"
+    for folder in ("server/node", "server/api/native", "core/storage", "transport", "runtime")
 )
 
 

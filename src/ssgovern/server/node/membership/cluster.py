@@ -14,7 +14,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ssgovern import limits
-from ssgovern.capability import with_entries
 from ssgovern.core.controller.access import AccessState
 from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.errors import (
@@ -32,6 +31,7 @@ from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.native.peer import PeerAcceptor
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.components import with_entries
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.setup import check_set_up
 from ssgovern.server.node.candidate.candidate import Candidate

@@ -20,7 +20,6 @@ from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
-from ssgovern.capability import with_entries
 from ssgovern.core.controller.codec import registration_to_wire
 from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.core.controller.rows import NOBODY
@@ -38,6 +37,7 @@ from ssgovern.errors import (
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.components import with_entries
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.transport.handshake import PeerHello
 from ssgovern.transport.signal import Signal

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from ssgovern.capability import with_entries
 from ssgovern.core.controller.access import AccessState, decide_access
 from ssgovern.core.controller.access_codec import command_from_wire
 from ssgovern.core.controller.rows import PlacementRow
@@ -27,6 +26,7 @@ from ssgovern.model import (
 from ssgovern.runtime import Disk
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.components import with_entries
 from ssgovern.server.node.access import store as access_store
 from ssgovern.server.node.config.topology import Address
 from ssgovern.server.node.membership.identity import Identity

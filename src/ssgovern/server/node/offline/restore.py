@@ -24,7 +24,6 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.controller.access import AccessChange, AccessState, Role
 from ssgovern.core.controller.rows import first_epoch
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
@@ -37,6 +36,7 @@ from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.runtime import Disk, Runtime
+from ssgovern.server.components import make_part
 from ssgovern.server.health.restores import RESTORE_MARK
 from ssgovern.server.node.access import store as access_store
 from ssgovern.server.node.membership import identity as identities

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import ShardEntry
@@ -26,6 +25,7 @@ from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
 from ssgovern.runtime import Disk
+from ssgovern.server.components import make_part
 from ssgovern.wire.pb import log_pb2
 from ssgovern.wire.records import Record, decode_record
 

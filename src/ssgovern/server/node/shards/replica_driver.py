@@ -20,7 +20,6 @@ from functools import partial
 from typing import NamedTuple, Protocol, assert_never
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import restore_chunk
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.codec import chunks_of
@@ -43,6 +42,7 @@ from ssgovern.core.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.applier import Applier
 from ssgovern.server.node.shards.hosted import HostedShard
 from ssgovern.server.node.shards.log_driver import LogDriver, Write

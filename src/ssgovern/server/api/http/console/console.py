@@ -17,7 +17,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from ssgovern import limits
-from ssgovern.capability import as_component
+from ssgovern.components import as_component
 from ssgovern.core.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
     NotFoundError,

@@ -11,8 +11,9 @@ from functools import cache
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import Component, with_component
+from ssgovern.components import Component, with_component
 from ssgovern.model import ServiceKey
+from ssgovern.server.components import NodeComponents
 
 if TYPE_CHECKING:
     from ssgovern.server.api.http.console.rendering import Renderer
@@ -99,7 +100,9 @@ class ConsoleExtension(NamedTuple):
 @cache
 def extensions() -> tuple[ConsoleExtension, ...]:
     """Return the console extensions of all capabilities."""
-    return tuple(extension for _, extension in with_component(lambda each: each.console))
+    return tuple(
+        extension for _, extension in with_component(NodeComponents, lambda each: each.console)
+    )
 
 
 def form_bytes_max(raw_path: str) -> int:

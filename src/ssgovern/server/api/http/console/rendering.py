@@ -20,7 +20,7 @@ from jinja2.bccache import Bucket
 from markupsafe import Markup
 
 from ssgovern import limits
-from ssgovern.capability import as_component
+from ssgovern.components import as_component
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
 from ssgovern.model.copies import home_site
