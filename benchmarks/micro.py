@@ -12,7 +12,6 @@ from typing import cast
 
 from benchmarks.load import Tally
 from benchmarks.ours import Registering
-from ssgovern.capability import make_part
 from ssgovern.cli.bench.load import hello
 from ssgovern.core.controller.access import EMPTY_ACCESS
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
@@ -27,6 +26,7 @@ from ssgovern.runtime.real import RealRuntime
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.membership.sole import SoleMembership

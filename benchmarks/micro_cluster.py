@@ -13,7 +13,6 @@ from collections.abc import Iterable, Sequence
 from typing import cast
 
 from benchmarks.micro import NoDiskWal, reference_us
-from ssgovern.capability import make_part
 from ssgovern.core.controller.codec import encode_entry
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.core.controller.state import (
@@ -34,6 +33,7 @@ from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.server.node.shards.applier import Applier

@@ -13,7 +13,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 _PORTS = "foreign|own_ports|other_ports|clients_side_by_side|clients_in_|client_pages"
 AREAS = {
-    "registry": "registry|unit/(service|model)/|session|shard_property|leases|scenarios",
+    "registry": "registry|unit/(server/service|model)/|session|shard_property|leases|scenarios",
     "checks": "checks",
     "configuration": "config|followers",
     "nacos": f"nacos|tickets|{_PORTS}",
@@ -23,19 +23,18 @@ AREAS = {
     "dns": "dns",
     "sentinel": "sentinel|rules/java|rules_in_java",
     "spring": "spring|poll|call_vectors",
-    "rules": "rule|calls|governor|asgi|shared_limits|keep_alive",
-    "gateway": "gateway|capabilities/proxy|proxy_(command|reporting|steering|xds)|proxied"
-    "|test_compiled|envoy",
+    "rules": "rule|calls|governor|asgi|hooks|shared_limits|keep_alive",
+    "gateway": "gateway|proxy_(command|reporting|steering|xds)|proxied|test_compiled|envoy",
     "rollouts": "rollout",
     "transactions": "transactions|barrier|bank|seata",
-    "telemetry": "telemetry|alarms|reporter|metric|logs|prometheus|skywalking|victorialogs"
-    "|notices|system_changes",
+    "telemetry": "telemetry|collector|alarms|reporter|metric|logs|prometheus|skywalking"
+    "|victorialogs|notices|system_changes",
     "console": "console",
     "http": "http|test_proxy.py|sign_on",
     "access": "access|rights|teams|tls|secret|tickets|sign_on|password",
     "client": "client|unit/(transport|wire|runtime)|conformance|frames",
     "cli": "cli[/.]|command|demo|programs_page",
-    "node": "unit/(node|api|compiled)|processes|faults",
+    "node": "unit/(server/node|server/api|compiled)|processes|faults",
     "storage": "storage|wal_|backup|kill|power_cut|old_directories|disk",
     "cluster": "cluster|controller|raft|replication|founding|upgrade|doctor|health|regressions",
     "bridges": "migrate|kubernetes|sites",

@@ -146,8 +146,8 @@ oldest() {
         tests/integration/calls/test_{failing_callees,idle_connections,new_workers,served_requests}.py \
         tests/integration/{transactions/test_barrier_idioms,registry/test_client,rules/test_governor}.py \
         --deselect tests/integration/transactions/test_barrier_idioms.py::test_django \
-        tests/unit/{asgi,cli,client,transport,wire} \
-        tests/unit/capabilities/{migrate,rules/hooks,telemetry/sdk}
+        tests/unit/{asgi,bridges/migrate,capabilities/configuration/commands,cli,transport,wire} \
+        tests/unit/sdk/{client,configuration,hooks} tests/unit/sdk/telemetry/test_*.py
 }
 
 real_time() {

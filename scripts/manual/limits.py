@@ -30,7 +30,7 @@ class Limit(NamedTuple):
 
 def pages() -> dict[str, str]:
     """Return the page, with a table for each section of each module."""
-    paths = [_SOURCE / "ssgovern/limits.py", *sorted(_SOURCE.glob("*/capabilities/**/limits.py"))]
+    paths = [_SOURCE / "ssgovern/limits.py", *sorted(_SOURCE.glob("ssgovern/*/**/limits.py"))]
     return {"reference/limits.md": "".join(map(_module_text, paths))}
 
 

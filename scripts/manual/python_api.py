@@ -14,10 +14,10 @@ _TOPICS = {
     "Registering and discovering": (
         *("ssgovern.sdk.client.registering", "ssgovern.sdk.client.following", "ssgovern.model"),
     ),
-    "Configuration": ("ssgovern.capabilities.configuration",),
-    "Calls": ("ssgovern.capabilities.rules", "ssgovern.capabilities.telemetry"),
-    "Transactions": ("ssgovern.capabilities.transactions",),
-    "Results": ("ssgovern.client",),
+    "Configuration": ("ssgovern.sdk.configuration",),
+    "Calls": ("ssgovern.sdk.calls", "ssgovern.sdk.hooks", "ssgovern.sdk.telemetry"),
+    "Transactions": ("ssgovern.sdk.transactions",),
+    "Results": ("ssgovern.sdk.client",),
     "Errors": ("ssgovern.errors",),
 }
 """An export is on the first page that names the start of its module."""

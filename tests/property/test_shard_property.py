@@ -17,11 +17,11 @@ from support.builders import (
 )
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.entries import Service
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import ServiceKey, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.sim.judges.ledger import LedgerEntry, Owned, ShardLedger
 from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import pytest
 from support.builders import sole_primary
 
-from ssgovern.capability import make_part
 from ssgovern.core.raft.core import Raft
 from ssgovern.core.raft.membership import RaftConfig
 from ssgovern.core.raft.messages import HardState, Snapshot
@@ -16,6 +15,7 @@ from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
+from ssgovern.server.components import make_part
 from ssgovern.server.node.node import Node
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import draw_cluster

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.messages import Assigned, Member
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
@@ -19,6 +18,7 @@ from ssgovern.model import (
     ShardId,
     session_id_of,
 )
+from ssgovern.server.components import make_part
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 

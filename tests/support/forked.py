@@ -21,9 +21,9 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import IO, Any
 
-from ssgovern.capability import as_component
 from ssgovern.cli import main
 from ssgovern.cli.app import _commands
+from ssgovern.components import as_component
 
 EXIT_S_MAX = 120.0
 

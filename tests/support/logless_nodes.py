@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any
 
-from ssgovern.capability import make_part, with_entries
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.proposals import Proposal, Waiter
@@ -23,6 +22,7 @@ from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import ClusterCommand, ClusterStatus, NativeServer
+from ssgovern.server.components import make_part, with_entries
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2

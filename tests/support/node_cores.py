@@ -7,7 +7,6 @@ that tracks the pushed state and fails on any invalid push.
 from __future__ import annotations
 
 from ssgovern.capabilities.configuration.service import ConfigService
-from ssgovern.capability import make_part, with_entries
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
@@ -31,6 +30,7 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
+from ssgovern.server.components import make_part, with_entries
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService

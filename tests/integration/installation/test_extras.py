@@ -44,8 +44,8 @@ def installed_by(extra: str) -> set[str]:
     ("extra", "modules"),
     [
         ("cli", "cli.app cli.run.command"),
-        ("server", "node.server node.http"),
-        ("gateway", "capabilities.proxy.commands.gateway capabilities.proxy.agent.beside"),
+        ("server", "server.node.process server.node.http"),
+        ("gateway", "gateway.commands.gateway gateway.agent.beside"),
     ],
 )
 def test_an_extra_is_enough_for_its_commands(extra: str, modules: str) -> None:

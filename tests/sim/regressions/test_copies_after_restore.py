@@ -9,10 +9,10 @@ from support.clusters import until_status
 from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
-from ssgovern.capability import make_part
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.storage.backup import Backup, BackupWriter
 from ssgovern.model import NodeId, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.server.node.offline.backup import BestCopies, write_states
 from ssgovern.server.node.offline.backup_access import AccessFound
 from ssgovern.server.node.offline.restore import restore_backup

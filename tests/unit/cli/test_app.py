@@ -152,7 +152,7 @@ def test_help_imports_nothing_heavy() -> None:
     done = python(
         "import sys\nfrom click.testing import CliRunner\nfrom ssgovern.cli.app import app\n"
         "CliRunner().invoke(app, ['--help'])\n"
-        "heavy = {'rich', 'pydantic', 'uvloop', 'ssgovern.node', 'ssgovern.storage'}\n"
+        "heavy = {'rich', 'pydantic', 'uvloop', 'ssgovern.server.node', 'ssgovern.core'}\n"
         "sys.exit(' '.join(heavy & set(sys.modules)) or 0)"
     )
     assert (done.returncode, done.stderr) == (0, "")

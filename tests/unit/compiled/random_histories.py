@@ -14,7 +14,6 @@ from google.protobuf.message import Message
 from support.builders import secret_of, session_of
 
 from ssgovern.capabilities.configuration.secrets import Keys
-from ssgovern.capability import make_part
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState, Grant, Role, User
 from ssgovern.core.registry.events import RecentEvents
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
@@ -31,6 +30,7 @@ from ssgovern.model import ORIGIN, NodeId, ShardId
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.membership.sole import SoleMembership

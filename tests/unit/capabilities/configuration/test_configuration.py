@@ -7,12 +7,12 @@ import hashlib
 import pytest
 
 from ssgovern.capabilities.configuration.item import Item
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import LogPosition, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.server.components import make_part
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import log_pb2

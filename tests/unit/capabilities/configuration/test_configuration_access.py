@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
+from support.native_access import command, new_token, set_up
 from support.nodes import RefusedError, Stage, config_of, run_world, serving
-from test_access_native import command, new_token, set_up
 
 import ssgovern
 from ssgovern.errors import PermissionDeniedError

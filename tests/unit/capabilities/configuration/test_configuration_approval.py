@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from support.native_access import Raw, command, new_token, set_up
 from support.nodes import Stage, config_of, run_world, serving
-from test_access_native import Raw, command, new_token, set_up
 
 import ssgovern
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings

@@ -7,9 +7,9 @@ import json
 import pytest
 from support.access_site import Guarded, bearer
 from support.config_commands import Command, with_commands
+from support.native_access import command, new_token, set_up
 from support.node_cores import Places
 from support.nodes import Stage, config_of, run_world, serving
-from test_access_native import command, new_token, set_up
 
 import ssgovern
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.native_access import command, new_token, set_up
 from support.nodes import Stage, config_of, run_world, serving
 from support.waiting import until
-from test_access_native import command, new_token, set_up
 
 import ssgovern
 from ssgovern.capabilities.configuration.secrets import id_of

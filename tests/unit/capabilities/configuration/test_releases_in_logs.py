@@ -11,7 +11,6 @@ from support.marks import sampled
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.releasing.preparing import PreparedItems
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import (
@@ -23,6 +22,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition, Outcome, ServiceKey, ShardId
 from ssgovern.model.topics import SCHEMA
+from ssgovern.server.components import make_part
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import log_pb2, model_pb2

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from support.builders import ORDERS, Shard, deregistered, ended, registered, updated
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import NotFoundError
+from ssgovern.server.components import make_part
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 from ssgovern.wire.pb.model_pb2 import CHECK_STATE_CRITICAL, CHECK_STATE_PASSING

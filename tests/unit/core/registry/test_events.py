@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from support.builders import deregistered, ended, registered, session_of, updated
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.entries import StoredInstance
 from ssgovern.core.registry.events import (
     DEREGISTERED,
@@ -16,6 +15,7 @@ from ssgovern.core.registry.events import (
 )
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, ServiceKey, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.wire.pb import log_pb2, native_pb2
 
 HERE = LogPosition(1, 1)

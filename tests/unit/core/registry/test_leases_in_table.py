@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from support.builders import Shard, ended, registered, session_of
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import ShardId
+from ssgovern.server.components import make_part
 from ssgovern.wire.pb import model_pb2
 
 TICK = 250.0

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from support.builders import ORDERS, Shard, ended, registered, updated
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
+from ssgovern.server.components import make_part
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import APPLY_VERSION
 

@@ -8,10 +8,10 @@ import pytest
 from support.builders import ORDERS, Shard, deregistered, ended, registered, session_of, updated
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import ErrorCode
+from ssgovern.server.components import make_part
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import APPLY_VERSION
 

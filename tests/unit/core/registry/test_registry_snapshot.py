@@ -15,11 +15,11 @@ from support.builders import (
 )
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.decisions import OUT_OF_SERVICE
 from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, ServiceKey, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.wire.records import APPLY_VERSION
 
 

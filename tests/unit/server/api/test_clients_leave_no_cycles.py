@@ -56,7 +56,12 @@ async def consul(served: Served) -> None:
 
 def census() -> Counter[type]:
     """Count the ports' objects that are in memory, even as garbage."""
-    packages = ("ssgovern.capabilities", "ssgovern.server.api.foreign", "ssgovern.server.api.http")
+    packages = (
+        "ssgovern.capabilities",
+        "ssgovern.protocols",
+        "ssgovern.server.api.foreign",
+        "ssgovern.server.api.http",
+    )
     counts = Counter(map(type, gc.get_objects())).items()
     return Counter({kind: n for kind, n in counts if str(kind.__module__).startswith(packages)})
 

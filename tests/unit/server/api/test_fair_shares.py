@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from support.access_site import Guarded, bearer
 from support.builders import ORDERS
+from support.native_access import new_token, set_up, who
 from support.nodes import ClosedByNodeError, RefusedError, Stage, for_real
 from support.streams import SERVICE, serving
 from support.web import in_loop
-from test_access_native import new_token, set_up, who
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode

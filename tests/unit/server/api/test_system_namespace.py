@@ -8,8 +8,8 @@ import pytest
 from support.access_site import Guarded, bearer
 from support.foreign import GUARDED, Served
 from support.nacos_clients import with_nacos
+from support.native_access import command, new_token, set_up, who
 from support.nodes import RefusedError, config_of, run_world, serving
-from test_access_native import command, new_token, set_up, who
 
 import ssgovern
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES

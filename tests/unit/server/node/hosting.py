@@ -14,7 +14,6 @@ from typing import Any, TypeVar, cast
 from support.builders import epoch_started, registered
 from support.nodes import run_world
 
-from ssgovern.capability import make_part
 from ssgovern.core.controller.codec import encode_entry
 from ssgovern.core.controller.rows import PlacementRow
 from ssgovern.core.controller.state import (
@@ -47,6 +46,7 @@ from ssgovern.core.storage.format import COMMITTED, LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.server.node.shards.applier import Applier
 from ssgovern.server.node.shards.host import ShardHost

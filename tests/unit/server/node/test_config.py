@@ -339,7 +339,7 @@ def test_durability_interval() -> None:
 
 def test_the_example_shows_every_key_with_its_default() -> None:
     """Uncommenting the example file and those of the ports yields every key with its default."""
-    of_ports = EXAMPLE.parents[1].glob("src/ssgovern/capabilities/*/example.toml")
+    of_ports = EXAMPLE.parents[1].glob("src/ssgovern/protocols/*/example.toml")
     text = "".join(each.read_text(encoding="utf-8") for each in (EXAMPLE, *of_ports))
     tables = tomllib.loads(re.sub(r"(?m)^#(?=[a-z_]+ = )", "", text))
     shown = {

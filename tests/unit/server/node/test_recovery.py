@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from support.builders import registered
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.storage.format import LogEntry, committed_record, cut_record, epoch_promise
@@ -18,6 +17,7 @@ from ssgovern.core.storage.snapshot import write_snapshot
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.recovery import RecoveredShards, recover
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import log_pb2

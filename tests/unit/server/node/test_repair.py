@@ -18,7 +18,6 @@ from stopped import (
 )
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, epoch_promise
@@ -27,6 +26,7 @@ from ssgovern.core.storage.snapshot import LIST, list_shards
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.server.node.access import store as access_store
 from ssgovern.server.node.candidate.raft_storage import RaftStorage
 from ssgovern.server.node.membership import identity as identities

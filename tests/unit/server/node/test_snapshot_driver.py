@@ -12,7 +12,6 @@ from hosting import SHARD as FIRST
 from stopped import DATA, OTHER, SHARD, StoppedMachine, entries, run, start_of
 from support.builders import epoch_started, registered
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import capture, encode_chunks
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.storage.format import WalRecord
@@ -21,6 +20,7 @@ from ssgovern.core.storage.snapshot import LIST, listed_shards, load_snapshots
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.server.node.shards.recovery import recover
 from ssgovern.server.node.shards.snapshot_driver import SnapshotDriver

@@ -7,11 +7,11 @@ from support.builders import registered
 from support.node_cores import Places
 
 from ssgovern import limits
-from ssgovern.capability import make_part
 from ssgovern.core.registry.snapshot import restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import LogPosition, ShardId
+from ssgovern.server.components import make_part
 from ssgovern.server.service.shard_reads import ShardReads
 from ssgovern.wire.pb import native_pb2
 

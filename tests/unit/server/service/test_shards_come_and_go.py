@@ -8,7 +8,6 @@ import pytest
 from support.builders import BILLING, ORDERS, instance
 from support.node_cores import Answer, Follower, Rig
 
-from ssgovern.capability import make_part
 from ssgovern.core.registry.entries import Service
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
@@ -16,6 +15,7 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.subscriptions import MaskedPattern, Target
 from ssgovern.errors import ShardMovedError
 from ssgovern.model import SHARDS, LogPosition, Pattern, ServiceKey, ShardId, shard_of
+from ssgovern.server.components import make_part
 from ssgovern.server.service import push
 from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_to_wire
