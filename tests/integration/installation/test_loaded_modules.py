@@ -1,0 +1,95 @@
+"""Each program loads only its own code, as the modules of its real process show."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from support.ports import free_port
+from support.processes import NodeProcess
+from support.proxies import Site, running_site
+from support.waiting import wait_until
+
+AT_EXIT = """
+import atexit, os, pathlib, sys
+def write():
+    pathlib.Path(__file__).with_name(f"{os.getpid()}.modules").write_text(" ".join(sys.modules))
+atexit.register(write)
+"""
+OF_A_NODE = (
+    *("ssgovern.core.raft", "ssgovern.core.storage", "ssgovern.server.node.node"),
+    *("ssgovern.server.node.candidate", "ssgovern.server.node.shards"),
+)
+Loaded = Callable[[str], list[str]]
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    with running_site() as running:
+        yield running
+
+
+@pytest.fixture
+def loaded(tmp_path: Path) -> Loaded:
+    """Return the modules of the process that had `tmp_path` on its path, and loaded a module."""
+    (tmp_path / "sitecustomize.py").write_text(AT_EXIT)
+
+    def of_process_with(module: str) -> list[str]:
+        lists = (each.read_text().split() for each in tmp_path.glob("*.modules"))
+        (found,) = (each for each in lists if module in each)
+        return found
+
+    return of_process_with
+
+
+def telemetry_ports(prefix: str) -> list[str]:
+    return [f"--{prefix}{each}-port={free_port()}" for each in ("http", "grpc")]
+
+
+@pytest.mark.parametrize("program", ["collector", "gateway"])
+def test_a_command_loads_no_raft_and_no_shard_driver(
+    program: str, site: Site, loaded: Loaded, tmp_path: Path
+) -> None:
+    arguments, ready = {
+        "collector": (["telemetry", f"--dir={tmp_path / 'data'}", *telemetry_ports("")], "ready"),
+        "gateway": (["gateway", f"--port={free_port()}", "--concurrency=1"], "serves"),
+    }[program]
+    command = [sys.executable, "-u", "-m", "ssgovern.cli.main", *arguments]
+    env, said = {**site.env, "PYTHONPATH": str(tmp_path)}, tmp_path / "said"
+    with said.open("w") as log, subprocess.Popen(command, env=env, stdout=log, stderr=log) as child:
+        try:
+            wait_until(lambda: ready in said.read_text(), said.read_text)
+        finally:
+            child.terminate()
+    assert [each for each in loaded(f"ssgovern.{program}") if each.startswith(OF_A_NODE)] == []
+
+
+def test_nor_does_the_collector_that_a_node_starts(loaded: Loaded, tmp_path: Path) -> None:
+    launcher = ("env", f"PYTHONPATH={tmp_path}", "SS_GOVERN_TELEMETRY_START=always")
+    node = NodeProcess(tmp_path / "node", *telemetry_ports("telemetry-"), launcher=launcher)
+    node.start()
+    try:
+        wait_until(lambda: "collecting" in node.said(), node.said)
+    finally:
+        node.kill(signal.SIGTERM)
+    assert [e for e in loaded("ssgovern.collector.process") if e.startswith(OF_A_NODE)] == []
+    assert "ssgovern.server.node.shards.host" in loaded("ssgovern.server.node.node")
+
+
+def test_a_governed_program_loads_only_the_sdk_and_the_foundations(site: Site) -> None:
+    program = """
+import sys, ssgovern
+for name in (*ssgovern.__all__, *ssgovern._MODULES):
+    getattr(ssgovern, name)
+with ssgovern.blocking.connect() as registry, ssgovern.guard("block", registry=registry):
+    registry.services()
+print(*{name.split(".")[1] for name in sys.modules if name.startswith("ssgovern.")})
+"""
+    folders = subprocess.check_output([sys.executable, "-c", program], env=site.env, text=True)
+    servers = {"server", "core", "collector", "gateway", "capabilities", "protocols", "bridges"}
+    assert "sdk" in folders.split()
+    assert not {*servers, "cli", "sim"} & set(folders.split())
