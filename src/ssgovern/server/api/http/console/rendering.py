@@ -9,7 +9,7 @@ import json
 import logging
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cache
@@ -60,6 +60,24 @@ class _Compiled(BytecodeCache):
         self.by_key[bucket.key] = bucket.bytecode_to_string()
 
 
+class _JoiningLoader(PackageLoader):
+    """Loads our templates so that their line breaks and indentation are not rendered.
+
+    A line break inside a start tag becomes a space, and `<pre>` elements stay as they are.
+    """
+
+    def get_source(
+        self, environment: Environment, template: str
+    ) -> tuple[str, str, Callable[[], bool] | None]:
+        source, path, is_current = super().get_source(environment, template)
+        source = _START_TAG.sub(lambda tag: re.sub(r"\n(?! */?>)", " \n", tag[0]), source)
+        # The comment keeps the line numbers of tracebacks correct.
+        return _LINE_BREAK.sub(lambda found: found["kept"] or "{#\n#}", source), path, is_current
+
+
+_JINJA_TAG = r"{{.*?}}|{%.*?%}|{#.*?#}"
+_START_TAG = re.compile(rf"<[a-z](?>{_JINJA_TAG}|[^>])*>", re.DOTALL)
+_LINE_BREAK = re.compile(rf"(?P<kept>{_JINJA_TAG}|<pre\b.*?</pre>)|\r?\n *", re.DOTALL)
 _COMPILED = _Compiled()
 _MACRO = re.compile(r"{%[-+]?\s*macro\s+(\w+)")
 
@@ -112,7 +130,10 @@ class Renderer:
         self.language = language
         self.assets = assets
         packages = (__package__, *(each.package for each in extensions() if each.package))
-        loader = ChoiceLoader([PackageLoader(each) for each in packages])
+        # The templates of other packages may rely on their line breaks.
+        loader = ChoiceLoader(
+            [(_JoiningLoader if p.startswith("ssgovern.") else PackageLoader)(p) for p in packages]
+        )
         self._environment = Environment(
             loader=loader,
             auto_reload=False,
