@@ -2,7 +2,8 @@
 // Arguments: the worker's file, search.json, and the queries. Prints their results' locations.
 const fs = require("node:fs");
 const [worker, index, ...queries] = process.argv.slice(2);
-const READY = 1, RESULTS = 3;
+const READY = 1,
+  RESULTS = 3;
 
 globalThis.self = globalThis;
 require("node:vm").runInThisContext(fs.readFileSync(worker, "utf8"));

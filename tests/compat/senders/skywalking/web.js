@@ -6,8 +6,6 @@ const [port, next] = process.argv.slice(2);
 http
   .createServer((request, response) => {
     const url = `http://127.0.0.1:${next}${request.url}`;
-    http
-      .request(url, (answer) => answer.pipe(response.writeHead(answer.statusCode)))
-      .end();
+    http.request(url, (answer) => answer.pipe(response.writeHead(answer.statusCode))).end();
   })
   .listen(port, "127.0.0.1");

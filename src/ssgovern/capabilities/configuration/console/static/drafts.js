@@ -2,11 +2,15 @@
 // published or cancelled, and on the page when the log-in ends. A secret's text is never stored.
 (() => {
   "use strict";
-  const PREFIX = "ssgovern-draft:", KEPT_MS = 7 * 86400000, POLL_MS = 2000;
-  const meta = document.querySelector("meta[name=editor-words]"), words = JSON.parse(meta.content);
+  const PREFIX = "ssgovern-draft:",
+    KEPT_MS = 7 * 86400000,
+    POLL_MS = 2000;
+  const meta = document.querySelector("meta[name=editor-words]"),
+    words = JSON.parse(meta.content);
   const area = document.querySelector("textarea[data-editor]");
   if (!area) return;
-  const { form } = area, target = new URL(form.action);
+  const { form } = area,
+    target = new URL(form.action);
   // The version that the edit began with is a parameter of the action, or a field.
   const version = target.searchParams.get("version") ?? form.elements.version?.value;
   target.searchParams.delete("version");
@@ -14,13 +18,22 @@
   const fields = [...form.elements].filter((el) => el.name && el.type !== "checkbox");
   const valuesNow = () => Object.fromEntries(fields.map((el) => [el.name, el.value]));
   const original = valuesNow();
-  const isEdited = () => fields.some((el) => el.name !== "version" && el.value !== original[el.name]);
-  const isSecret = () => form.dataset.secret !== undefined || Boolean(form.elements.secret?.checked);
-  let stored = null, isFinished = false, began = version;
+  const isEdited = () =>
+    fields.some((el) => el.name !== "version" && el.value !== original[el.name]);
+  const isSecret = () =>
+    form.dataset.secret !== undefined || Boolean(form.elements.secret?.checked);
+  let stored = null,
+    isFinished = false,
+    began = version;
 
   // Storage can be full or forbidden. The browser then asks before it leaves the page.
   function withStorage(use) {
-    try { return use(localStorage); } catch (error) { console.warn("no draft:", error.name); return null; }
+    try {
+      return use(localStorage);
+    } catch (error) {
+      console.warn("no draft:", error.name);
+      return null;
+    }
   }
   function save() {
     form.toggleAttribute("data-unsaved", isEdited());
@@ -32,15 +45,23 @@
       return storage.getItem(key);
     });
   }
-  const isStored = () => stored !== null && withStorage((storage) => storage.getItem(key)) === stored;
-  function finish() { isFinished = true; save(); }
+  const isStored = () =>
+    stored !== null && withStorage((storage) => storage.getItem(key)) === stored;
+  function finish() {
+    isFinished = true;
+    save();
+  }
   function fill(values) {
     for (const el of fields) el.value = values[el.name] ?? el.value;
     area.dispatchEvent(new Event("input", { bubbles: true }));
   }
   function notice(id, text, control) {
     document.getElementById(id)?.remove();
-    const el = Object.assign(document.createElement("p"), { id, className: "notice kept", role: "status" });
+    const el = Object.assign(document.createElement("p"), {
+      id,
+      className: "notice kept",
+      role: "status",
+    });
     el.append(text, control ?? "");
     form.prepend(el);
     return el;
@@ -60,17 +81,34 @@
     began = draft.began;
     fill(draft.values);
     if (isEdited()) {
-      const discard = Object.assign(document.createElement("button"), { type: "button", id: "discard", textContent: words.draft_discard });
-      const text = words.draft_restored.replace("{time}", new Date(draft.at).toLocaleString(document.documentElement.lang));
-      const el = notice("draft", began === version ? text : `${text} ${words.draft_overtaken}`, discard);
-      discard.addEventListener("click", () => { began = version; fill(original); el.remove(); });
+      const discard = Object.assign(document.createElement("button"), {
+        type: "button",
+        id: "discard",
+        textContent: words.draft_discard,
+      });
+      const text = words.draft_restored.replace(
+        "{time}",
+        new Date(draft.at).toLocaleString(document.documentElement.lang),
+      );
+      const el = notice(
+        "draft",
+        began === version ? text : `${text} ${words.draft_overtaken}`,
+        discard,
+      );
+      discard.addEventListener("click", () => {
+        began = version;
+        fill(original);
+        el.remove();
+      });
     } else {
       began = version;
       fill(original);
     }
   });
   document.addEventListener("ssgovern:done", finish);
-  addEventListener("beforeunload", (e) => { if (isEdited() && !isStored() && !isFinished) e.preventDefault(); });
+  addEventListener("beforeunload", (e) => {
+    if (isEdited() && !isStored() && !isFinished) e.preventDefault();
+  });
   form.addEventListener("click", (e) => {
     if (e.target.matches("#check + a")) finish();
     if (!e.target.dataset.merged) return;
@@ -86,7 +124,10 @@
   // --- an ended log-in: the user logs in in another tab, and this page takes the new CSRF token
   let poll = 0;
   async function renew() {
-    const answer = await fetch("/config/new", { headers: { accept: "text/html" }, redirect: "manual" }).catch(() => null);
+    const answer = await fetch("/config/new", {
+      headers: { accept: "text/html" },
+      redirect: "manual",
+    }).catch(() => null);
     if (!answer || answer.type === "opaqueredirect" || answer.status === 401) return;
     const headers = /<body hx-headers='([^']+)'/.exec(await answer.text())?.[1];
     if (!headers || headers === document.body.getAttribute("hx-headers")) return;
@@ -99,8 +140,15 @@
     const { status } = e.detail.xhr;
     if (status === 403) renew();
     if (status !== 401 || poll) return;
-    const link = Object.assign(document.createElement("a"), { className: "button", href: "/login", target: "_blank", textContent: words.login_again });
+    const link = Object.assign(document.createElement("a"), {
+      className: "button",
+      href: "/login",
+      target: "_blank",
+      textContent: words.login_again,
+    });
     notice("login-ended", words.login_ended, link).classList.add("critical");
-    poll = setInterval(() => { if (!document.hidden) renew(); }, POLL_MS);
+    poll = setInterval(() => {
+      if (!document.hidden) renew();
+    }, POLL_MS);
   });
 })();

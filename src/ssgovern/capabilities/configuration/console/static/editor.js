@@ -9,7 +9,9 @@
     return Object.assign(document.createElement(tag), { className, textContent: text });
   }
   function attach(area) {
-    const frame = element("div", "code"), label = area.closest("label"), { form } = area;
+    const frame = element("div", "code"),
+      label = area.closest("label"),
+      { form } = area;
     label.after(frame);
     frame.append(element("p", "hint", window.ace ? words.editor_keys : words.editor_missing));
     if (!window.ace) return;
@@ -34,7 +36,12 @@
     const { session } = editor;
     session.setValue(area.value);
     // These would load files that the console does not have.
-    editor.commands.removeCommands(["showSettingsMenu", "openCommandPalette", "goToNextError", "goToPreviousError"]);
+    editor.commands.removeCommands([
+      "showSettingsMenu",
+      "openCommandPalette",
+      "goToNextError",
+      "goToPreviousError",
+    ]);
     area.classList.add("has-editor");
     area.tabIndex = -1;
     area.ariaHidden = "true";
@@ -43,13 +50,15 @@
       const type = form.elements.type?.value ?? area.dataset.editor;
       session.setMode(`ace/mode/${MODES.includes(type) ? type : "text"}`);
     }
-    let marker = null, isSyncing = false;
+    let marker = null,
+      isSyncing = false;
     function mark(fault) {
       session.removeMarker(marker);
       session.clearAnnotations();
       if (!fault) return;
       const row = Math.min(fault.dataset.line, session.getLength()) - 1;
-      const text = (fault.matches("button") ? fault.parentElement.querySelector(".fault") : fault).textContent;
+      const text = (fault.matches("button") ? fault.parentElement.querySelector(".fault") : fault)
+        .textContent;
       marker = session.addMarker(new ace.Range(row, 0, row, 1), "faulty", "fullLine");
       session.setAnnotations([{ row, text, type: "error" }]);
     }
@@ -65,10 +74,12 @@
       isSyncing = false;
       mark(null);
     }
-    session.on("change", () => sync(() => {
-      area.value = session.getValue();
-      area.dispatchEvent(new Event("input", { bubbles: true }));
-    }));
+    session.on("change", () =>
+      sync(() => {
+        area.value = session.getValue();
+        area.dispatchEvent(new Event("input", { bubbles: true }));
+      }),
+    );
     area.addEventListener("input", () => sync(() => editor.setValue(area.value, -1)));
     // Keep the events of the editor's own fields, such as its search, from the form.
     for (const name of ["input", "change"]) host.addEventListener(name, (e) => e.stopPropagation());
@@ -77,12 +88,16 @@
       const fault = e.detail.target.querySelector("[data-line]");
       mark(fault);
       // After a click on the button, not after a check while typing.
-      if (fault && document.activeElement.id === "check") goTo(fault.dataset.line, fault.dataset.column);
+      if (fault && document.activeElement.id === "check")
+        goTo(fault.dataset.line, fault.dataset.column);
     });
     document.addEventListener("click", (e) => {
       const to = e.target.closest("button[data-line]");
       if (to) goTo(to.dataset.line, to.dataset.column);
-      if (e.target === label) { e.preventDefault(); editor.focus(); }
+      if (e.target === label) {
+        e.preventDefault();
+        editor.focus();
+      }
     });
     setMode();
     if (area.autofocus) {
@@ -95,7 +110,8 @@
     ace.config.set("useStrictCSP", true);
     // Ace indents YAML only after a bracket, not after a key that opens a block.
     ace.require("ace/mode/yaml").Mode.prototype.getNextLineIndent = (_state, line, tab) => {
-      const [indent] = /^ */.exec(line), opens = /^[^#]*(: *([|>][+-]?)?|[[{]) *$/.test(line);
+      const [indent] = /^ */.exec(line),
+        opens = /^[^#]*(: *([|>][+-]?)?|[[{]) *$/.test(line);
       return opens ? indent + (line.startsWith("- ", indent.length) ? "  " : "") + tab : indent;
     };
     const messages = Object.entries(words).filter(([key]) => key.includes("."));

@@ -5,7 +5,7 @@
 
   function showShares(form) {
     for (const el of slidersOf(form)) {
-      el.nextElementSibling.textContent = `${Number((100 * el.value / el.max).toFixed(2))}%`;
+      el.nextElementSibling.textContent = `${Number(((100 * el.value) / el.max).toFixed(2))}%`;
     }
   }
   // The other sliders divide the remainder in their initial proportions, so a long drag adds no rounding errors.
@@ -15,9 +15,10 @@
     const others = slidersOf(moved.form).filter((el) => el !== moved);
     const weights = others.map((el) => Number(el.dataset.set ?? el.defaultValue));
     if (!weights.some(Boolean)) weights[0] = 1;
-    let left = moved.max - moved.value, total = weights.reduce((a, b) => a + b);
+    let left = moved.max - moved.value,
+      total = weights.reduce((a, b) => a + b);
     others.forEach((el, at) => {
-      el.value = total ? Math.round(left * weights[at] / total) : 0;
+      el.value = total ? Math.round((left * weights[at]) / total) : 0;
       left -= el.value;
       total -= weights[at];
     });
@@ -39,12 +40,18 @@
   });
 
   // --- the editor
-  const editor = document.getElementById("rule-editor"), publish = document.getElementById("publish");
+  const editor = document.getElementById("rule-editor"),
+    publish = document.getElementById("publish");
   if (!editor) return;
-  const review = document.getElementById("review"), warned = document.getElementById("warned");
+  const review = document.getElementById("review"),
+    warned = document.getElementById("warned");
   const warnings = () => [...review.querySelectorAll(".notice")].map((el) => el.textContent).join();
   // `accepted` holds the warnings that were on the screen when the user chose Publish; null if no publish is due.
-  let accepted = null, hasTried = false, isYamlOpen = false, isPublishing = false, isFinal = false;
+  let accepted = null,
+    hasTried = false,
+    isYamlOpen = false,
+    isPublishing = false,
+    isFinal = false;
   function stop() {
     accepted = null;
     publish.disabled = isPublishing;
@@ -59,17 +66,30 @@
   });
   editor.addEventListener("input", stop);
   // A check that was already on its way may be of older inputs.
-  editor.addEventListener("htmx:beforeSend", (e) => { if (e.detail.elt === editor) isFinal = accepted !== null; });
-  review.addEventListener("toggle", (e) => { isYamlOpen = e.target.open; }, true);
-  review.addEventListener("htmx:beforeSwap", (e) => { if (isPublishing) e.detail.shouldSwap = false; });
+  editor.addEventListener("htmx:beforeSend", (e) => {
+    if (e.detail.elt === editor) isFinal = accepted !== null;
+  });
+  review.addEventListener(
+    "toggle",
+    (e) => {
+      isYamlOpen = e.target.open;
+    },
+    true,
+  );
+  review.addEventListener("htmx:beforeSwap", (e) => {
+    if (isPublishing) e.detail.shouldSwap = false;
+  });
   review.addEventListener("htmx:afterSettle", () => {
-    const error = review.querySelector("[data-input]"), input = editor.elements[error?.dataset.input];
-    const yaml = document.getElementById("review-yaml"), isDue = isFinal && accepted !== null;
+    const error = review.querySelector("[data-input]"),
+      input = editor.elements[error?.dataset.input];
+    const yaml = document.getElementById("review-yaml"),
+      isDue = isFinal && accepted !== null;
     if (yaml) yaml.open = isYamlOpen;
     ssgovernForms.clearErrors(editor);
     // A field that the user has not reached yet is no error.
     if (input && !input.value && !hasTried) error.classList.add("early");
-    else if (input) ssgovernForms.showError(editor, input.name, error.dataset.problem, { focus: isDue });
+    else if (input)
+      ssgovernForms.showError(editor, input.name, error.dataset.problem, { focus: isDue });
     if (isDue && review.querySelector("[name=text]")) {
       isPublishing = warned.hidden = !warnings() || warnings() === accepted;
       if (isPublishing) document.getElementById("reviewed").requestSubmit();
@@ -80,7 +100,8 @@
   document.addEventListener("htmx:afterRequest", (e) => {
     const { elt, successful } = e.detail;
     if (elt.id === "receiver" && successful) {
-      const told = editor.elements.tell, name = elt.elements.name.value.trim();
+      const told = editor.elements.tell,
+        name = elt.elements.name.value.trim();
       if (!told.value.split(/[,，、]\s*/).includes(name)) ssgovernForms.choose(told, name);
     }
     if (elt.id === "reviewed" && !successful) isPublishing = false;
@@ -89,11 +110,12 @@
 
   document.addEventListener("click", (e) => {
     if (e.target.id !== "go-to-fault") return;
-    const area = document.querySelector("textarea[name=content]"), { line, column } = e.target.dataset;
+    const area = document.querySelector("textarea[name=content]"),
+      { line, column } = e.target.dataset;
     const lines = area.value.split("\n");
     const at = lines.slice(0, line - 1).reduce((sum, each) => sum + each.length + 1, column - 1);
     area.focus();
     area.setSelectionRange(at, at + 1);
-    area.scrollTop = (line - 3) * area.scrollHeight / Math.max(lines.length, area.rows);
+    area.scrollTop = ((line - 3) * area.scrollHeight) / Math.max(lines.length, area.rows);
   });
 })();

@@ -20,9 +20,13 @@
     }
   });
   // A live update must not replace the open picker. `toggle` does not bubble.
-  document.addEventListener("toggle", (e) => {
-    if (e.target.id === "tm-picker") e.target.toggleAttribute("data-busy", e.target.open);
-  }, true);
+  document.addEventListener(
+    "toggle",
+    (e) => {
+      if (e.target.id === "tm-picker") e.target.toggleAttribute("data-busy", e.target.open);
+    },
+    true,
+  );
   document.addEventListener("input", (e) => {
     if (e.target.matches("input[data-at]")) e.target.form.elements.to.setCustomValidity("");
   });
@@ -30,7 +34,8 @@
     const { picks, backwards } = e.target.dataset;
     if (picks === undefined) return;
     e.preventDefault();
-    const { from, to } = e.target.elements, [sinceMs, untilMs] = [from, to].map((el) => new Date(el.value).getTime());
+    const { from, to } = e.target.elements,
+      [sinceMs, untilMs] = [from, to].map((el) => new Date(el.value).getTime());
     to.setCustomValidity(untilMs > sinceMs ? "" : backwards);
     if (to.reportValidity()) location.href = during(picks, sinceMs, untilMs);
   });
@@ -38,13 +43,18 @@
   // --- charts: a drag shows that range, and a click the traces of that step
   const DRAG_PX = 6;
   let drag = null;
-  const timeAt = (x) => drag.since + (drag.until - drag.since) * Math.min(1, Math.max(0, (x - drag.box.x) / drag.box.width));
+  const timeAt = (x) =>
+    drag.since +
+    (drag.until - drag.since) * Math.min(1, Math.max(0, (x - drag.box.x) / drag.box.width));
   function openTraces(plot, ms) {
     const { traces, step, readings } = plot.dataset;
     if (!traces) return;
-    const nearest = JSON.parse(readings).map((row) => row[1]).sort((a, b) => Math.abs(a - ms) - Math.abs(b - ms))[0];
+    const nearest = JSON.parse(readings)
+      .map((row) => row[1])
+      .sort((a, b) => Math.abs(a - ms) - Math.abs(b - ms))[0];
     // Calls are counted up to half a reporting period away from their spans.
-    if (nearest !== undefined) location.href = during(traces, nearest - 10000, nearest + Number(step) + 10000);
+    if (nearest !== undefined)
+      location.href = during(traces, nearest - 10000, nearest + Number(step) + 10000);
   }
   function endDrag() {
     drag?.band.remove();
@@ -56,12 +66,25 @@
     if (!plot || e.button !== 0) return;
     // Keep the axis, because a live update may replace the chart during the drag.
     const band = Object.assign(document.createElement("div"), { className: "tm-band" });
-    drag = { plot, band, x: e.clientX, box: plot.getBoundingClientRect(), since: Number(plot.dataset.since), until: Number(plot.dataset.until) };
+    drag = {
+      plot,
+      band,
+      x: e.clientX,
+      box: plot.getBoundingClientRect(),
+      since: Number(plot.dataset.since),
+      until: Number(plot.dataset.until),
+    };
   });
   document.addEventListener("pointermove", (e) => {
     if (!drag || Math.abs(e.clientX - drag.x) < DRAG_PX) return;
-    const { box, band, x } = drag, to = Math.min(box.right, Math.max(box.left, e.clientX));
-    Object.assign(band.style, { left: `${Math.min(x, to)}px`, width: `${Math.abs(to - x)}px`, top: `${box.top}px`, height: `${box.height}px` });
+    const { box, band, x } = drag,
+      to = Math.min(box.right, Math.max(box.left, e.clientX));
+    Object.assign(band.style, {
+      left: `${Math.min(x, to)}px`,
+      width: `${Math.abs(to - x)}px`,
+      top: `${box.top}px`,
+      height: `${box.height}px`,
+    });
     if (!band.isConnected) document.body.append(band);
   });
   document.addEventListener("pointerup", (e) => {
@@ -83,6 +106,7 @@
   document.addEventListener("keydown", (e) => {
     const reading = document.querySelector(".tm-reading");
     if (e.key === "Escape") endDrag();
-    if (e.key === "Enter" && reading && e.target.matches(".tm-drag")) openTraces(e.target, Number(reading.dataset.at));
+    if (e.key === "Enter" && reading && e.target.matches(".tm-drag"))
+      openTraces(e.target, Number(reading.dataset.at));
   });
 })();

@@ -10,13 +10,16 @@
   function showError(form, name, text, { focus = true } = {}) {
     clearErrors(form);
     const own = name && form.querySelector(`[data-fault~="${CSS.escape(name)}"]`);
-    const place = own && !own.closest(".field[hidden]") ? own : form.querySelector('[data-fault="*"]');
+    const place =
+      own && !own.closest(".field[hidden]") ? own : form.querySelector('[data-fault="*"]');
     if (!place) return;
     place.textContent = text;
     place.hidden = false;
     const group = place.closest("details");
     if (group) group.open = true;
-    const input = place.closest(".field, label, fieldset")?.querySelector("input, select, textarea");
+    const input = place
+      .closest(".field, label, fieldset")
+      ?.querySelector("input, select, textarea");
     input?.setAttribute("aria-invalid", "true");
     if (focus) input?.focus();
   }
@@ -27,14 +30,22 @@
     const form = elt.closest("#sheet, form.form");
     if (!form || requestConfig.verb === "get") return;
     let result = {};
-    try { result = JSON.parse(xhr.responseText); } catch { /* not JSON: show the HTTP status instead */ }
-    if (!successful && xhr.status) showError(form, result.fields?.field, result.detail || `HTTP ${xhr.status}`);
+    try {
+      result = JSON.parse(xhr.responseText);
+    } catch {
+      /* not JSON: show the HTTP status instead */
+    }
+    if (!successful && xhr.status)
+      showError(form, result.fields?.field, result.detail || `HTTP ${xhr.status}`);
     if (successful && elt.getAttribute("hx-swap") === "none") clearErrors(form);
   });
 
   // A choice replaces the text. In a list it is added, or removed if it is there.
   function choose(input, value) {
-    const listed = input.dataset.isList === undefined ? [] : input.value.split(/[,，、]/).map((each) => each.trim());
+    const listed =
+      input.dataset.isList === undefined
+        ? []
+        : input.value.split(/[,，、]/).map((each) => each.trim());
     const others = listed.filter((each) => each && each !== value);
     input.value = (listed.includes(value) ? others : [...others, value]).join(", ");
     input.dispatchEvent(new Event("input", { bubbles: true }));
@@ -51,7 +62,8 @@
     for (const part of document.querySelectorAll("[data-only]")) {
       const [name, values] = part.dataset.only.split(":");
       const isFilled = [...part.querySelectorAll("input")].some((each) => each.value);
-      part.hidden = !isFilled && !values.split(",").includes(part.closest("form").elements[name].value);
+      part.hidden =
+        !isFilled && !values.split(",").includes(part.closest("form").elements[name].value);
     }
   }
   for (const name of ["change", "htmx:afterSwap"]) document.addEventListener(name, showParts);

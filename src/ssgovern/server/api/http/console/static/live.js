@@ -3,16 +3,37 @@
 (() => {
   "use strict";
   const FOCUSED = "a, button, summary, input, [tabindex]";
-  const SILENT_MS = 5000, SLOW_MS = 30000, FIRST_MS = 500, MOST_MS = 10000, COUNT_MS = 5000;
+  const SILENT_MS = 5000,
+    SLOW_MS = 30000,
+    FIRST_MS = 500,
+    MOST_MS = 10000,
+    COUNT_MS = 5000;
   const held = new Map();
-  let source = null, retry = 0, pause = FIRST_MS, timeoutMs = SILENT_MS, receivedAt = 0, begun = 0, lostAt = 0, address = "", token = null;
+  let source = null,
+    retry = 0,
+    pause = FIRST_MS,
+    timeoutMs = SILENT_MS,
+    receivedAt = 0,
+    begun = 0,
+    lostAt = 0,
+    address = "",
+    token = null;
 
   const TOLD = "ssgovern-told";
   // A browser that blocks cookies throws on this property.
-  const storage = (() => { try { return sessionStorage; } catch { return null; } })();
+  const storage = (() => {
+    try {
+      return sessionStorage;
+    } catch {
+      return null;
+    }
+  })();
   const hasEdit = () => document.querySelector("[data-unsaved]") !== null;
   const byId = (id) => document.getElementById(id);
-  const words = () => { const el = byId("live"); return el ? JSON.parse(el.dataset.words) : {}; };
+  const words = () => {
+    const el = byId("live");
+    return el ? JSON.parse(el.dataset.words) : {};
+  };
   const wanted = () => {
     const all = document.querySelectorAll("[data-live]");
     return all.length ? all[all.length - 1].dataset.live : "";
@@ -22,12 +43,14 @@
   const two = (n) => String(n).padStart(2, "0");
   const hms = (d) => `${two(d.getHours())}:${two(d.getMinutes())}:${two(d.getSeconds())}`;
   function times(root) {
-    for (const el of root.querySelectorAll("[data-zone]")) el.value = new Date().getTimezoneOffset();
+    for (const el of root.querySelectorAll("[data-zone]"))
+      el.value = new Date().getTimezoneOffset();
     for (const el of root.querySelectorAll("time[data-ms]")) {
       const d = new Date(Number(el.dataset.ms));
       const day = `${d.getFullYear()}-${two(d.getMonth() + 1)}-${two(d.getDate())}`;
       // The end of a range needs its date if the start has one.
-      const isDated = new Date().toDateString() !== d.toDateString() || el.matches("time.dated + time");
+      const isDated =
+        new Date().toDateString() !== d.toDateString() || el.matches("time.dated + time");
       el.classList.toggle("dated", isDated);
       el.textContent = isDated ? `${day} ${hms(d)}` : hms(d);
       el.title = `${day} ${hms(d)}`;
@@ -43,13 +66,18 @@
   }
   function isBusy(el) {
     const f = document.activeElement;
-    return el.querySelector("[data-busy]") !== null
-      || (f !== null && el.contains(f) && f.matches("input:not([type=checkbox]), select, textarea"));
+    return (
+      el.querySelector("[data-busy]") !== null ||
+      (f !== null && el.contains(f) && f.matches("input:not([type=checkbox]), select, textarea"))
+    );
   }
   function put(id, html, highlight) {
     const old = byId(id);
     if (!old) return;
-    if (isBusy(old)) { held.set(id, html); return; }
+    if (isBusy(old)) {
+      held.set(id, html);
+      return;
+    }
     held.delete(id);
     const fresh = made(html);
     if (!fresh) return;
@@ -94,7 +122,8 @@
   }
   function apply(message) {
     const pieces = message.pieces || {};
-    for (const [id, ids] of Object.entries(message.lists || {})) arrange(id, ids, pieces, !message.all);
+    for (const [id, ids] of Object.entries(message.lists || {}))
+      arrange(id, ids, pieces, !message.all);
     for (const [id, html] of Object.entries(pieces)) put(id, html, !message.all);
     if (message.points && window.ssgovernCharts) ssgovernCharts.add(message.points);
     showPicked();
@@ -103,16 +132,23 @@
   }
   // A capability's panel may hold the content for slots elsewhere on the page.
   function fillSlots() {
-    const contents = new Map([...document.querySelectorAll("template[data-fills]")].map((el) => [el.dataset.fills, el.innerHTML]));
+    const contents = new Map(
+      [...document.querySelectorAll("template[data-fills]")].map((el) => [
+        el.dataset.fills,
+        el.innerHTML,
+      ]),
+    );
     for (const slot of document.querySelectorAll("[data-slot]")) {
       const html = contents.get(slot.dataset.slot) ?? "";
       if (slot.innerHTML !== html) slot.innerHTML = html;
     }
   }
-  addEventListener("focusout", () => setTimeout(() => {
-    for (const [id, html] of [...held]) put(id, html, false);
-    fillSlots();
-  }, 50));
+  addEventListener("focusout", () =>
+    setTimeout(() => {
+      for (const [id, html] of [...held]) put(id, html, false);
+      fillSlots();
+    }, 50),
+  );
 
   // --- the stream
   function say(state) {
@@ -138,8 +174,10 @@
     if (!lostAt) {
       lostAt = receivedAt || Date.now();
       const banner = byId("banner");
-      banner.querySelector("span").textContent =
-        banner.dataset.text.replace("{time}", hms(new Date(lostAt)));
+      banner.querySelector("span").textContent = banner.dataset.text.replace(
+        "{time}",
+        hms(new Date(lostAt)),
+      );
       banner.hidden = false;
       document.documentElement.classList.add("is-old");
       say("lost");
@@ -147,14 +185,20 @@
   }
   function close() {
     clearTimeout(retry);
-    if (source) { source.close(); source = null; }
+    if (source) {
+      source.close();
+      source = null;
+    }
   }
   // The stream may have failed because the login ended. If so, reload to get the login page.
   async function checkLogin() {
     // With `lang`, the answer would undo a later choice of language.
     const here = new URL(location.href);
     here.searchParams.delete("lang");
-    const answer = await fetch(here, { headers: { accept: "text/html" }, redirect: "manual" }).catch(() => null);
+    const answer = await fetch(here, {
+      headers: { accept: "text/html" },
+      redirect: "manual",
+    }).catch(() => null);
     // Only the status matters; the body would compete with the stream on a slow connection.
     answer?.body?.cancel();
     if (answer && (answer.type === "opaqueredirect" || answer.status === 403)) location.reload();
@@ -168,19 +212,36 @@
   }
   function open() {
     close();
-    if (wanted() !== address) { address = wanted(); token = null; }
+    if (wanted() !== address) {
+      address = wanted();
+      token = null;
+    }
     if (!address || document.hidden) return;
     begun = Date.now();
     const next = new URL(address, location.href);
     // The token names the page's current content and works once. Without it the node sends everything.
     if (token !== null) next.searchParams.set("token", token);
     token = "";
-    const mine = source = new EventSource(next);
-    mine.addEventListener("set", (e) => { if (mine === source) { good(); apply(JSON.parse(e.data)); } });
-    mine.addEventListener("tick", () => { if (mine === source) good(); });
+    const mine = (source = new EventSource(next));
+    mine.addEventListener("set", (e) => {
+      if (mine === source) {
+        good();
+        apply(JSON.parse(e.data));
+      }
+    });
+    mine.addEventListener("tick", () => {
+      if (mine === source) good();
+    });
     // The node ends each stream after a while; reconnect immediately.
-    mine.addEventListener("again", (e) => { if (mine === source) { token = JSON.parse(e.data).token; open(); } });
-    mine.onerror = () => { if (mine === source) fail(); };
+    mine.addEventListener("again", (e) => {
+      if (mine === source) {
+        token = JSON.parse(e.data).token;
+        open();
+      }
+    });
+    mine.onerror = () => {
+      if (mine === source) fail();
+    };
     receivedAt = Math.max(receivedAt, lostAt ? receivedAt : begun);
   }
   setInterval(() => {
@@ -192,18 +253,32 @@
 
   document.addEventListener("visibilitychange", () => {
     // Close the stream while the page is hidden, to spare the node.
-    if (document.hidden) { close(); } else { receivedAt = Date.now(); open(); }
+    if (document.hidden) {
+      close();
+    } else {
+      receivedAt = Date.now();
+      open();
+    }
   });
   addEventListener("online", open);
   addEventListener("pagehide", close);
-  addEventListener("pageshow", (e) => { if (e.persisted) location.reload(); });
-  document.addEventListener("htmx:afterSettle", () => { times(document); showPicked(); fillSlots(); if (wanted() !== address) open(); });
+  addEventListener("pageshow", (e) => {
+    if (e.persisted) location.reload();
+  });
+  document.addEventListener("htmx:afterSettle", () => {
+    times(document);
+    showPicked();
+    fillSlots();
+    if (wanted() !== address) open();
+  });
 
   // --- counts in the menu
   async function count() {
     if (document.hidden || lostAt) return;
     for (const badge of document.querySelectorAll("[data-count-of]")) {
-      const answer = await fetch(badge.dataset.countOf).then((e) => e.ok ? e.json() : null).catch(() => null);
+      const answer = await fetch(badge.dataset.countOf)
+        .then((e) => (e.ok ? e.json() : null))
+        .catch(() => null);
       if (!answer) continue;
       badge.textContent = answer.count;
       badge.hidden = !answer.count;
@@ -229,7 +304,9 @@
   }
   // Asks for confirmation, with a warning if the action would leave no instance in traffic.
   function ask(button, text, rows, go) {
-    const dialog = byId("ask"), yes = dialog.querySelector("[value=yes]"), warning = byId("ask-warning");
+    const dialog = byId("ask"),
+      yes = dialog.querySelector("[value=yes]"),
+      warning = byId("ask-warning");
     byId("ask-text").textContent = text;
     const taking = rows.filter((row) => row.dataset.takes !== undefined).length;
     const left = Number(byId("facts")?.dataset.available) - taking;
@@ -238,20 +315,27 @@
     yes.textContent = button.textContent.trim();
     yes.className = "primary" + (button.classList.contains("danger") ? " danger" : "");
     dialog.returnValue = "";
-    dialog.addEventListener("close", () => {
-      if (dialog.returnValue === "yes") go();
-      (byId(button.id) || button).focus();
-    }, { once: true });
+    dialog.addEventListener(
+      "close",
+      () => {
+        if (dialog.returnValue === "yes") go();
+        (byId(button.id) || button).focus();
+      },
+      { once: true },
+    );
     dialog.showModal();
   }
   // Send from the body, not the button: a live update may replace the button at any time, and htmx ignores
   // detached elements.
-  const send = (address, values) => htmx.ajax("POST", address, { source: document.body, swap: "none", values });
+  const send = (address, values) =>
+    htmx.ajax("POST", address, { source: document.body, swap: "none", values });
   document.addEventListener("htmx:confirm", (e) => {
     const asking = e.target.closest("[data-ask]");
     if (!asking || e.detail.elt !== asking) return;
     e.preventDefault();
-    ask(asking, asking.dataset.ask, [asking.closest("tr")].filter(Boolean), () => send(asking.getAttribute("hx-post")));
+    ask(asking, asking.dataset.ask, [asking.closest("tr")].filter(Boolean), () =>
+      send(asking.getAttribute("hx-post")),
+    );
   });
 
   // --- bulk actions: the selection survives row updates
@@ -259,7 +343,8 @@
   function showPicked() {
     const bar = byId("picked");
     if (!bar) return;
-    const boxes = [...document.querySelectorAll("[data-pick]")], all = document.querySelector("[data-pick-all]");
+    const boxes = [...document.querySelectorAll("[data-pick]")],
+      all = document.querySelector("[data-pick-all]");
     const there = new Set(boxes.map((box) => box.dataset.pick));
     for (const id of picked) if (!there.has(id)) picked.delete(id);
     for (const box of boxes) box.checked = picked.has(box.dataset.pick);
@@ -273,12 +358,15 @@
   document.addEventListener("change", (e) => {
     const { into, most } = e.target.dataset;
     if (into === undefined) return;
-    const field = e.target.form.elements[into], file = e.target.files[0];
+    const field = e.target.form.elements[into],
+      file = e.target.files[0];
     field.value = "";
     e.target.setCustomValidity(file && file.size > Number(most) ? `> ${most}` : "");
     if (!file || !e.target.reportValidity()) return;
     const reader = new FileReader();
-    reader.onload = () => { field.value = reader.result.split(",")[1] ?? ""; };
+    reader.onload = () => {
+      field.value = reader.result.split(",")[1] ?? "";
+    };
     reader.readAsDataURL(file);
   });
   document.addEventListener("change", (e) => {
@@ -291,9 +379,15 @@
   document.addEventListener("click", (e) => {
     const button = e.target.closest("[data-all], [data-unpick]");
     if (!button) return;
-    if (button.dataset.unpick !== undefined) { picked.clear(); showPicked(); return; }
+    if (button.dataset.unpick !== undefined) {
+      picked.clear();
+      showPicked();
+      return;
+    }
     const ids = [...picked];
-    const rows = [...document.querySelectorAll("[data-pick]")].filter((box) => box.checked).map((box) => box.closest("tr"));
+    const rows = [...document.querySelectorAll("[data-pick]")]
+      .filter((box) => box.checked)
+      .map((box) => box.closest("tr"));
     const named = ids.slice(0, 8).join(", ") + (ids.length > 8 ? ", …" : "");
     const text = button.dataset.ask.replace("{n}", ids.length).replace("{ids}", () => named);
     ask(button, text, rows, () => send(button.dataset.all, { id: ids }));
@@ -302,9 +396,12 @@
   // --- clicking a row follows its link, except on a control or while selecting text
   document.addEventListener("click", (e) => {
     const row = e.target.closest("tr.goes");
-    if (!row || e.target.closest("a, button, input, label, summary") || !getSelection().isCollapsed) return;
+    if (!row || e.target.closest("a, button, input, label, summary") || !getSelection().isCollapsed)
+      return;
     const { ctrlKey, metaKey, shiftKey } = e;
-    row.querySelector("a.name").dispatchEvent(new MouseEvent("click", { cancelable: true, ctrlKey, metaKey, shiftKey }));
+    row
+      .querySelector("a.name")
+      .dispatchEvent(new MouseEvent("click", { cancelable: true, ctrlKey, metaKey, shiftKey }));
   });
 
   document.addEventListener("htmx:beforeSend", (e) => {
@@ -313,7 +410,11 @@
     // Listen on the XHR, because the triggering element may be gone when the response arrives.
     xhr.addEventListener("loadend", () => {
       let result = {};
-      try { result = JSON.parse(xhr.responseText); } catch { /* not JSON: no message to show */ }
+      try {
+        result = JSON.parse(xhr.responseText);
+      } catch {
+        /* not JSON: no message to show */
+      }
       if (xhr.status >= 200 && xhr.status < 300) {
         if (elt.dataset.then && !result.failed) {
           document.dispatchEvent(new Event("ssgovern:done"));
@@ -325,7 +426,11 @@
         return;
       }
       // Forms show errors next to their fields, and an editor shows that the log-in has ended.
-      if ((xhr.status && elt.closest('#sheet, form.form:has([data-fault="*"])')) || (xhr.status === 401 && hasEdit())) return;
+      if (
+        (xhr.status && elt.closest('#sheet, form.form:has([data-fault="*"])')) ||
+        (xhr.status === 401 && hasEdit())
+      )
+        return;
       toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
     });
   });
@@ -338,7 +443,11 @@
   document.addEventListener("keydown", (e) => {
     if (e.key === "/" && !e.ctrlKey && !e.metaKey && !e.target.matches("input, textarea, select")) {
       const search = document.querySelector("[data-slash]");
-      if (search) { e.preventDefault(); search.focus(); search.select(); }
+      if (search) {
+        e.preventDefault();
+        search.focus();
+        search.select();
+      }
     }
   });
   function showShard(number) {
@@ -360,8 +469,8 @@
   }
   const squareAt = (svg, e) => {
     const box = svg.getBoundingClientRect();
-    const x = Math.floor((e.clientX - box.left) / box.width * 64);
-    const y = Math.floor((e.clientY - box.top) / box.height * 4);
+    const x = Math.floor(((e.clientX - box.left) / box.width) * 64);
+    const y = Math.floor(((e.clientY - box.top) / box.height) * 4);
     return Math.min(3, Math.max(0, y)) * 64 + Math.min(63, Math.max(0, x));
   };
   document.addEventListener("click", (e) => {
@@ -370,7 +479,9 @@
   });
   document.addEventListener("keydown", (e) => {
     const svg = e.target.closest?.("svg.lane");
-    const step = { ArrowRight: 1, ArrowLeft: -1, ArrowDown: 64, ArrowUp: -64, Enter: 0, " ": 0 }[e.key];
+    const step = { ArrowRight: 1, ArrowLeft: -1, ArrowDown: 64, ArrowUp: -64, Enter: 0, " ": 0 }[
+      e.key
+    ];
     if (!svg || step === undefined) return;
     e.preventDefault();
     showShard(Math.min(255, Math.max(0, Number(byId("lanes").dataset.chosen ?? 0) + step)));
@@ -379,7 +490,12 @@
   if (asked) showShard(Number(asked));
   new MutationObserver(mark).observe(document.documentElement, { childList: true, subtree: true });
 
-  byId("banner").querySelector("button").addEventListener("click", () => { pause = FIRST_MS; open(); });
+  byId("banner")
+    .querySelector("button")
+    .addEventListener("click", () => {
+      pause = FIRST_MS;
+      open();
+    });
   times(document);
   fillSlots();
   open();

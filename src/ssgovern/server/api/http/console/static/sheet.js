@@ -2,9 +2,13 @@
 // dialog closes.
 (() => {
   "use strict";
-  document.addEventListener("change", (e) => { if (e.target.matches("[data-submits]")) e.target.form.requestSubmit(); });
+  document.addEventListener("change", (e) => {
+    if (e.target.matches("[data-submits]")) e.target.form.requestSubmit();
+  });
   // A focused field would hold back the live update that confirms its new value.
-  document.addEventListener("submit", (e) => { if (e.target.matches(".weight")) e.target.querySelector("button").focus(); });
+  document.addEventListener("submit", (e) => {
+    if (e.target.matches(".weight")) e.target.querySelector("button").focus();
+  });
   document.addEventListener("input", (e) => {
     const inNacos = e.target.closest(".weight")?.parentElement.querySelector("[data-nacos-weight]");
     if (inNacos) inNacos.textContent = Number((e.target.value / 100).toPrecision(10));
@@ -24,7 +28,9 @@
     document.getElementById(opener)?.focus();
   });
   // Ignore Esc while a one-time secret is shown.
-  sheet.addEventListener("cancel", (e) => { if (sheet.querySelector(".secret")) e.preventDefault(); });
+  sheet.addEventListener("cancel", (e) => {
+    if (sheet.querySelector(".secret")) e.preventDefault();
+  });
 
   function show(told, secret) {
     const shown = keep.content.cloneNode(true);
@@ -38,7 +44,11 @@
     const { xhr, elt, requestConfig } = e.detail;
     if (!sheet.contains(elt) || requestConfig.verb === "get" || !e.detail.successful) return;
     let result = {};
-    try { result = JSON.parse(xhr.responseText); } catch { /* not JSON: there is no secret to show */ }
+    try {
+      result = JSON.parse(xhr.responseText);
+    } catch {
+      /* not JSON: there is no secret to show */
+    }
     if (result.secret) show(result.told, result.secret);
     else sheet.close();
   });
