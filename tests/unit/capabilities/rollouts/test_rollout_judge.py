@@ -214,7 +214,7 @@ def test_the_console_shows_routes_as_text_and_the_notes_of_a_promotion(language:
         run.serve(seconds, {}, rates={**RATES, "GET /<b>": 20})
         rights = {"publish": True, "approve": False}
         page = renderer.piece("rollout_panel", run.rollout, wording, language, rights, verdicts)
-        assert "<td>GET /&lt;b&gt;</td>" in page
+        assert ">GET /&lt;b&gt;</td>" in page
         assert ("WebSocket" in page) == run.rollout.is_decided == (seconds > 100)
 
 
