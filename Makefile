@@ -47,7 +47,7 @@ test-rest: venv-oldest ## The test targets below, and make oldest
 test-e2e: venv-dev ## The other tests with real processes; some need databases, nginx or Prometheus
 	@scripts/test.sh e2e
 
-test-console: venv-dev ## The console in a browser; needs Chromium and npm
+test-console: venv-dev ## The console in a browser, and the format of CSS and JavaScript; needs Chromium and npm
 	@scripts/test.sh console
 
 test-privileged: venv-dev ## Partitions, full disks and power cuts; needs root
@@ -94,6 +94,10 @@ format: venv-dev ## Rewrite the code in the project's format
 	@echo "==> format: ruff"
 	@$(BIN)/ruff format .
 	@$(BIN)/ruff check --fix --quiet . || true
+	@echo "==> format: templates"
+	@scripts/format_web.sh templates
+	@echo "==> format: CSS and JavaScript"
+	@if command -v npm >/dev/null; then scripts/format_web.sh assets; else echo "    skipped: needs npm"; fi
 
 sim: venv-dev ## Simulate with many seeds: make sim SEEDS=0-1999
 	@echo "==> sim: seeds $(SEEDS); a failure prints the seed that reproduces it"

@@ -65,6 +65,7 @@ types() {
 other_lint() {
     stage "lint: style (ruff check)" "$bin/ruff" check --quiet .
     stage "lint: format (ruff format)" "$bin/ruff" format --check --quiet .
+    stage "lint: format of templates (DjHTML)" quietly scripts/format_web.sh templates --check
     stage "lint: import contracts (lint-imports)" quietly "$bin/lint-imports"
     stage "lint: no import cycles" "$bin/python" scripts/check_cycles.py
     stage "lint: generated code is current" "$bin/python" scripts/generate_protobuf.py --check
@@ -103,6 +104,11 @@ starter() {
     stage "Spring starter: javac without warnings, Checkstyle, JUnit" \
         quietly env MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1" \
         mvn -q -B -f java checkstyle:check test
+}
+
+# This is no part of `lint`, because `make test` must not need npm.
+assets() {
+    stage "lint: format of CSS and JavaScript (Prettier)" quietly scripts/format_web.sh assets --check
 }
 
 before_tests() {
@@ -179,6 +185,7 @@ virtual_time() {
 
 before_rest() {
     collection
+    assets
     starter
 }
 
@@ -216,7 +223,8 @@ case $target in
         concurrently compiled before_rest
         concurrently real_time virtual_time
         ;;
-    e2e | console | release) real_processes "$target" ;;
+    e2e | release) real_processes "$target" ;;
+    console) assets; real_processes console ;;
     privileged) real_processes privileged; power_cuts ;;
     compiled) compiled; pure_python ;;
     sim) simulations ;;
