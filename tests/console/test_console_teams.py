@@ -16,9 +16,9 @@ from test_console_log_in import ADMIN, READER, Guarded
 
 import ssgovern
 import ssgovern.blocking
+from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.bridges.sites import status
 from ssgovern.server.api.http.console.rendering import renderers
-from ssgovern.server.api.http.console.texts import LANGUAGES, Language
 
 Shot = Callable[[Page, str], None]
 ITEMS = {"others": 4_800, "shop-en": 100, "shop-zh": 100}

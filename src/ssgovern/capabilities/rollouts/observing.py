@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.judging import verdicts
@@ -212,7 +213,9 @@ class TelemetryObserver:
             namespace=key.namespace,
             service=name,
             time_ms=now_ms,
-            title=(f"{name} is worse since {version} started", f"{name} 在 {version} 启动后变差了"),
+            title=Text(
+                f"{name} is worse since {version} started", f"{name} 在 {version} 启动后变差了"
+            ),
             lines=[deployment.detail],
             path=records_of("changes", key),
         )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
@@ -21,413 +22,352 @@ from ssgovern.capabilities.telemetry.changes.bodies import command_line
 from ssgovern.model import ServiceKey
 
 _STATES = {
-    "proposed": ("awaiting approval", "等待审批"),
-    "starting": ("starting", "正在启动"),
-    "preparing": ("preparing", "准备中"),
-    "shifting": ("shifting traffic", "正在切流"),
-    "judging": ("judging", "评判中"),
-    "held": ("awaiting confirmation", "等待确认"),
-    "withdrawn": ("withdrawn", "已撤回"),
-    "watching": ("watching", "观察中"),
-    "retiring": ("promoted, draining", "已全量，正在摘流"),
-    "reverting": ("rolled back, draining", "已回滚，正在摘流"),
-    "done": ("done", "已完成"),
-    "rolled-back": ("rolled back", "已回滚"),
+    "proposed": Text("awaiting approval", "等待审批"),
+    "starting": Text("starting", "正在启动"),
+    "preparing": Text("preparing", "准备中"),
+    "shifting": Text("shifting traffic", "正在切流"),
+    "judging": Text("judging", "评判中"),
+    "held": Text("awaiting confirmation", "等待确认"),
+    "withdrawn": Text("withdrawn", "已撤回"),
+    "watching": Text("watching", "观察中"),
+    "retiring": Text("promoted, draining", "已全量，正在摘流"),
+    "reverting": Text("rolled back, draining", "已回滚，正在摘流"),
+    "done": Text("done", "已完成"),
+    "rolled-back": Text("rolled back", "已回滚"),
 }
 _EVENTS = {
-    "preparing": ("preparing the next step", "正在准备下一步"),
-    "shifting": ("shifting traffic to {new}", "正在把流量切到 {new}"),
-    "judging": ("comparing {new} with {old}", "正在比较 {new} 与 {old}"),
-    "withdrawn": ("traffic withdrawn from {new}", "已撤回 {new} 的流量"),
-    "watching": ("watching {new} with all traffic", "正在观察承接全部流量的 {new}"),
-    "retiring": ("promoted, draining {old}", "已全量，正在为 {old} 摘流"),
-    "reverting": ("rolled back, draining {new}", "已回滚，正在为 {new} 摘流"),
+    "preparing": Text("preparing the next step", "正在准备下一步"),
+    "shifting": Text("shifting traffic to {new}", "正在把流量切到 {new}"),
+    "judging": Text("comparing {new} with {old}", "正在比较 {new} 与 {old}"),
+    "withdrawn": Text("traffic withdrawn from {new}", "已撤回 {new} 的流量"),
+    "watching": Text("watching {new} with all traffic", "正在观察承接全部流量的 {new}"),
+    "retiring": Text("promoted, draining {old}", "已全量，正在为 {old} 摘流"),
+    "reverting": Text("rolled back, draining {new}", "已回滚，正在为 {new} 摘流"),
 }
 """How the list of events announces a state, where its name alone would say too little."""
-_OUTCOMES = {"retiring": ("promoted", "已全量发布"), "reverting": ("rolled back", "已回滚")}
-_STILL_SERVES = ("not rolled back, still serving", "未能回滚，仍在服务")
-_BAD_AND_SERVES = ("{new} is bad and still serves", "{new} 有问题，且仍在服务")
+_OUTCOMES = {"retiring": Text("promoted", "已全量发布"), "reverting": Text("rolled back", "已回滚")}
+_STILL_SERVES = Text("not rolled back, still serving", "未能回滚，仍在服务")
+_BAD_AND_SERVES = Text("{new} is bad and still serves", "{new} 有问题，且仍在服务")
 _EVENTS_ALONE = {
-    "preparing": ("{new} has all calls", "{new} 承接了全部调用"),
-    "watching": ("comparing {new} with the time before it", "正在比较 {new} 与它上线之前"),
-    "withdrawn": ("{new} cannot be withdrawn", "无法撤回 {new} 的流量"),
+    "preparing": Text("{new} has all calls", "{new} 承接了全部调用"),
+    "watching": Text("comparing {new} with the time before it", "正在比较 {new} 与它上线之前"),
+    "withdrawn": Text("{new} cannot be withdrawn", "无法撤回 {new} 的流量"),
 }
 """How the list of events announces a state while no old instance is healthy."""
 _SHARED = {
-    "withdrawn": ("the whole service is worse than before {new}", "整个服务比 {new} 上线前更差"),
-    "reverting": (
+    "withdrawn": Text(
+        "the whole service is worse than before {new}", "整个服务比 {new} 上线前更差"
+    ),
+    "reverting": Text(
         "the whole service recovered without {new}, and got worse again with it",
         "撤回 {new} 后整个服务恢复了，重试时又再次变差",
     ),
 }
 _UNJUDGED = {
-    "no-baseline": (
+    "no-baseline": Text(
         "there was nothing to compare with, so {new} was not judged",
         "没有可比较的数据，因此 {new} 未经评判",
     ),
-    "few-calls": (
+    "few-calls": Text(
         "too few calls came for a decision, so {new} was not judged",
         "调用太少，不足以判定，因此 {new} 未经评判",
     ),
-    "no-counts": (
+    "no-counts": Text(
         "call counts were unavailable, so {new} was not judged",
         "读不到调用统计，因此 {new} 未经评判",
     ),
-    "forced": ("a person advanced it, so {new} was not judged", "已手动推进，因此 {new} 未经评判"),
+    "forced": Text(
+        "a person advanced it, so {new} was not judged", "已手动推进，因此 {new} 未经评判"
+    ),
 }
-_CAUSES: dict[Cause, tuple[str, str]] = {
-    "": ("", ""),
-    "failing": ("{new} fails more calls than {old}", "{new} 的失败调用多于 {old}"),
-    "slow": ("{new} is slower than {old}", "{new} 比 {old} 慢"),
-    "instances-lost": (
-        "instances of {new} have stopped or become unhealthy",
-        "{new} 的实例已停止或变得不健康",
+_CAUSES: dict[Cause, Text] = {
+    "": Text("", ""),
+    "failing": Text("{new} fails more calls than {old}", "{new} 的失败调用多于 {old}"),
+    "slow": Text("{new} is slower than {old}", "{new} 比 {old} 慢"),
+    "instances-lost": Text(
+        "instances of {new} have stopped or become unhealthy", "{new} 的实例已停止或变得不健康"
     ),
-    "not-ready": (
-        "too few instances of {new} became healthy in time",
-        "{new} 未能按时提供足够的健康实例",
+    "not-ready": Text(
+        "too few instances of {new} became healthy in time", "{new} 未能按时提供足够的健康实例"
     ),
-    "unjudged": ("call counts were unavailable for 5 minutes", "已有 5 分钟读不到调用统计"),
-    "alarm": ("the alarm {detail} fired", "告警 {detail} 已触发"),
-    "rejected": ("{detail} rejected {new}", "{detail} 拒绝了 {new}"),
-    "item-changed": ("somebody else changed the configuration item", "配置项已被他人修改"),
-    "aborted": ("aborted", "已中止"),
-    "approved": ("approved", "已批准"),
-    "promoted": ("advanced manually", "已手动推进"),
-    "hold": ("put on hold", "已暂停"),
-    "resumed": ("resumed", "已继续"),
+    "unjudged": Text("call counts were unavailable for 5 minutes", "已有 5 分钟读不到调用统计"),
+    "alarm": Text("the alarm {detail} fired", "告警 {detail} 已触发"),
+    "rejected": Text("{detail} rejected {new}", "{detail} 拒绝了 {new}"),
+    "item-changed": Text("somebody else changed the configuration item", "配置项已被他人修改"),
+    "aborted": Text("aborted", "已中止"),
+    "approved": Text("approved", "已批准"),
+    "promoted": Text("advanced manually", "已手动推进"),
+    "hold": Text("put on hold", "已暂停"),
+    "resumed": Text("resumed", "已继续"),
 }
 _SIGNS = {
     "failing": _CAUSES["failing"],
     "slow": _CAUSES["slow"],
-    "silent": (
+    "silent": Text(
         "{new} receives calls, but no completed call was reported",
         "{new} 收到了调用，但没有上报任何已完成的调用",
     ),
-    "ejected": (
+    "ejected": Text(
         "callers have ejected instances of {new} from their load balancing",
         "调用方已把 {new} 的实例从负载均衡中摘除",
     ),
-    "4xx": ("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
-    "3xx": ("{new} redirects more calls than {old}", "{new} 重定向的调用多于 {old}"),
-    "dependencies": (
+    "4xx": Text("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
+    "3xx": Text("{new} redirects more calls than {old}", "{new} 重定向的调用多于 {old}"),
+    "dependencies": Text(
         "{new}'s calls to its dependencies fail more often than {old}'s",
         "{new} 对其依赖的调用比 {old} 更常失败",
     ),
-    "error-logs": ("{new} logs more errors than {old}", "{new} 的错误日志多于 {old}"),
+    "error-logs": Text("{new} logs more errors than {old}", "{new} 的错误日志多于 {old}"),
 }
-_ON_ROUTE = (" on the route {}", "，路由是 {}")
-_LOST_ROUTE = (
+_ON_ROUTE = Text(" on the route {}", "，路由是 {}")
+_LOST_ROUTE = Text(
     "{new} no longer serves the route {detail}, and answers more unknown paths with 4xx than {old}",
     "{new} 不再提供路由 {detail}，对未知路径返回的 4xx 也多于 {old}",
 )
 _SIGN_COUNTS = {
-    "4xx": ("{} answered with 4xx", "{} 次应答为 4xx"),
-    "3xx": ("{} redirected", "{} 次被重定向"),
-    "dependencies": ("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
-    "error-logs": ("{} error log lines", "{} 行错误日志"),
-    "ejected": ("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
+    "4xx": Text("{} answered with 4xx", "{} 次应答为 4xx"),
+    "3xx": Text("{} redirected", "{} 次被重定向"),
+    "dependencies": Text("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
+    "error-logs": Text("{} error log lines", "{} 行错误日志"),
+    "ejected": Text("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
 }
-_WAITS: dict[Wait, tuple[str, str]] = {
-    "": ("", ""),
-    "approval": ("a second person has to approve the rollout", "需要另一人批准"),
-    "instances": (
+_WAITS: dict[Wait, Text] = {
+    "": Text("", ""),
+    "approval": Text("a second person has to approve the rollout", "需要另一人批准"),
+    "instances": Text(
         "waiting for instances of {new}: {running} of {wanted} are healthy",
         "等待 {new} 的实例：需要 {wanted} 个，{running} 个健康",
     ),
-    "callers": (
-        "waiting for callers to acknowledge the change{named}",
-        "等待调用方确认变更{named}",
+    "callers": Text(
+        "waiting for callers to acknowledge the change{named}", "等待调用方确认变更{named}"
     ),
-    "cohort": (
+    "cohort": Text(
         "no program on {detail} has loaded {new} yet: its SDK may be too old",
         "{detail} 上没有程序采用 {new}：其 SDK 可能过旧",
     ),
-    "counts": (
+    "counts": Text(
         "the step cannot pass while call counts are unavailable: {detail}",
         "读不到调用统计，这一步无法通过：{detail}",
     ),
-    "calls": (
-        (
-            "waiting for calls to both versions: {new} has had {calls} of the {enough} that it"
-            " needs, and {old} has had {old_calls}"
-        ),
+    "calls": Text(
+        "waiting for calls to both versions: {new} has had {calls} of the {enough} that it"
+        " needs, and {old} has had {old_calls}",
         "等待两个版本的调用：{new} 需要 {enough} 次，已有 {calls} 次；{old} 已有 {old_calls} 次",
     ),
-    "doubt": (
+    "doubt": Text(
         "{new} looks worse than {old}, so the step waits for more calls before it decides",
         "{new} 看起来比 {old} 差，这一步会等到有更多调用再判定",
     ),
-    "time": ("", ""),
-    "winner": (
-        (
-            "{winner} has no healthy instance, so {loser} gets all calls and must keep running. "
-            "Start an instance of {winner}, or run `ss-govern rollout promote` to stop waiting"
-        ),
-        (
-            "{winner} 没有健康实例，全部调用都到了 {loser}，因此不能停止它。"
-            "请启动 {winner} 的实例，或执行 `ss-govern rollout promote` 不再等待"
-        ),
+    "time": Text("", ""),
+    "winner": Text(
+        "{winner} has no healthy instance, so {loser} gets all calls and must keep running. "
+        "Start an instance of {winner}, or run `ss-govern rollout promote` to stop waiting",
+        "{winner} 没有健康实例，全部调用都到了 {loser}，因此不能停止它。"
+        "请启动 {winner} 的实例，或执行 `ss-govern rollout promote` 不再等待",
     ),
 }
 _LACKS = {
-    "unfollowed": (
-        (
-            "no program follows the item, so {new} is not being tried. Programs that read it only "
-            "at start need a restart. To continue, run `ss-govern rollout promote`"
-        ),
-        (
-            "没有程序监听该配置项，因此 {new} 没有得到试用。只在启动时读取它的程序需要重启。"
-            "要继续，请执行 `ss-govern rollout promote`"
-        ),
+    "unfollowed": Text(
+        "no program follows the item, so {new} is not being tried. Programs that read it only "
+        "at start need a restart. To continue, run `ss-govern rollout promote`",
+        "没有程序监听该配置项，因此 {new} 没有得到试用。只在启动时读取它的程序需要重启。"
+        "要继续，请执行 `ss-govern rollout promote`",
     ),
-    "readers": (
+    "readers": Text(
         "waiting for more calls to the other services that read the item",
         "正在等待读取该配置项的其他服务的更多调用",
     ),
-    "both": (
+    "both": Text(
         "the whole service looks worse than before {new}, so the step waits",
         "整个服务看起来比 {new} 上线前更差，这一步会继续等待",
     ),
-    "recovery": (
+    "recovery": Text(
         "waiting to see whether the service recovers without {new}",
         "正在观察撤回 {new} 后服务是否恢复",
     ),
-    "unrecovered": (
-        (
-            "the service has not recovered without {new}. This is an outage, or {new} has done "
-            "lasting damage. The rollout continues after a recovery. To continue now, with the "
-            "present state as the baseline, run `ss-govern rollout promote`"
-        ),
-        (
-            "撤回 {new} 后服务仍未恢复。这可能是一次故障，也可能是 {new} 造成了持续的损害。"
-            "服务恢复后发布会继续。要以当前状态为基线立即继续，请执行 `ss-govern rollout promote`"
-        ),
+    "unrecovered": Text(
+        "the service has not recovered without {new}. This is an outage, or {new} has done "
+        "lasting damage. The rollout continues after a recovery. To continue now, with the "
+        "present state as the baseline, run `ss-govern rollout promote`",
+        "撤回 {new} 后服务仍未恢复。这可能是一次故障，也可能是 {new} 造成了持续的损害。"
+        "服务恢复后发布会继续。要以当前状态为基线立即继续，请执行 `ss-govern rollout promote`",
     ),
-    "harmed-again": (
-        (
-            "the whole service has got worse in three tries of {new}, so it is not tried again. "
-            "Run `ss-govern rollout abort`, or accept this with `ss-govern rollout promote`"
-        ),
-        (
-            "{new} 的三次尝试都伴随整个服务变差，因此不再重试。"
-            "请执行 `ss-govern rollout abort`，或用 `ss-govern rollout promote` 接受这一状况"
-        ),
+    "harmed-again": Text(
+        "the whole service has got worse in three tries of {new}, so it is not tried again. "
+        "Run `ss-govern rollout abort`, or accept this with `ss-govern rollout promote`",
+        "{new} 的三次尝试都伴随整个服务变差，因此不再重试。"
+        "请执行 `ss-govern rollout abort`，或用 `ss-govern rollout promote` 接受这一状况",
     ),
-    "ejected": (
+    "ejected": Text(
         "callers have ejected {old}, so the step waits until both versions can be compared again",
         "调用方摘除了 {old}，这一步会等到两个版本能够再次比较",
     ),
-    "idle": (
-        (
-            "{new} finishes no jobs, while {old} does. Its instances may hang, or the queue may "
-            "give them none. If they hang, run `ss-govern rollout abort` and stop them. "
-            "To continue without a comparison, run `ss-govern rollout promote`"
-        ),
-        (
-            "{old} 仍在完成任务，{new} 却没有。它的实例可能已经卡住，也可能是队列没有分给它们任务。"
-            "如果已经卡住，请执行 `ss-govern rollout abort` 并停止它们。"
-            "要不经评判继续，请执行 `ss-govern rollout promote`"
-        ),
+    "idle": Text(
+        "{new} finishes no jobs, while {old} does. Its instances may hang, or the queue may "
+        "give them none. If they hang, run `ss-govern rollout abort` and stop them. "
+        "To continue without a comparison, run `ss-govern rollout promote`",
+        "{old} 仍在完成任务，{new} 却没有。它的实例可能已经卡住，也可能是队列没有分给它们任务。"
+        "如果已经卡住，请执行 `ss-govern rollout abort` 并停止它们。"
+        "要不经评判继续，请执行 `ss-govern rollout promote`",
     ),
-    "nothing": (
-        (
-            "there is nothing to judge {new} by: no calls, no consumer spans and hardly any log "
-            "lines with its version have arrived. Send spans with OpenTelemetry, or start it with "
-            "`ss-govern run --version`, which sends its output as logs. "
-            "To continue without a comparison, run `ss-govern rollout promote`"
-        ),
-        (
-            "没有可以评判 {new} 的依据：没有收到调用和消费者 span，也几乎没有带该版本的日志。"
-            "请用 OpenTelemetry 发送 span，或用 `ss-govern run --version` 启动它以上报其输出。"
-            "要不经评判继续，请执行 `ss-govern rollout promote`"
-        ),
+    "nothing": Text(
+        "there is nothing to judge {new} by: no calls, no consumer spans and hardly any log "
+        "lines with its version have arrived. Send spans with OpenTelemetry, or start it with "
+        "`ss-govern run --version`, which sends its output as logs. "
+        "To continue without a comparison, run `ss-govern rollout promote`",
+        "没有可以评判 {new} 的依据：没有收到调用和消费者 span，也几乎没有带该版本的日志。"
+        "请用 OpenTelemetry 发送 span，或用 `ss-govern run --version` 启动它以上报其输出。"
+        "要不经评判继续，请执行 `ss-govern rollout promote`",
     ),
 }
 _ALARM_WAITS = {
-    "pending": (
+    "pending": Text(
         "the alarm {detail} is pending, so the step waits until it fires or is ok",
         "告警 {detail} 的条件已满足，这一步会等到它触发或恢复正常",
     ),
-    "unread": (
+    "unread": Text(
         "the step waits for a current reading of the alarm {detail}: see `ss-govern alarms list`",
         "这一步在等待告警 {detail} 的最新读数：请查看 `ss-govern alarms list`",
     ),
 }
-_ROUTE_IN_DOUBT = (
+_ROUTE_IN_DOUBT = Text(
     "{new} looks worse on the route {detail}, so the step waits for more calls to it",
     "{new} 在路由 {detail} 上看起来更差，这一步会等待该路由的更多调用",
 )
-_STOP_THEM = (
+_STOP_THEM = Text(
     "stop the instances of {new} now, because they keep processing jobs while they run",
     "请立即停止 {new} 的实例，因为它们只要还在运行就会继续处理任务",
 )
-_ALONE = (
+_ALONE = Text(
     "{old} has no healthy instance, so {new} gets all calls",
     "{old} 没有健康实例，全部调用都到了 {new}",
 )
-_KEPT_OUT = (
-    (
-        "{names} will get no calls while another version is healthy, even after a restart. "
-        "To allow calls again, start a new rollout or run: {command}"
-    ),
-    (
-        "{names} 在有其他健康版本时不会收到调用，重启后也是如此。"
-        "要放行，请重新发布该版本，或执行：{command}"
-    ),
+_KEPT_OUT = Text(
+    "{names} will get no calls while another version is healthy, even after a restart. "
+    "To allow calls again, start a new rollout or run: {command}",
+    "{names} 在有其他健康版本时不会收到调用，重启后也是如此。"
+    "要放行，请重新发布该版本，或执行：{command}",
 )
 _TAKEOVER = {
-    "steers": ("the rollout takes over from {rule}", "本次发布接管了 {rule}"),
-    "holds": (
+    "steers": Text("the rollout takes over from {rule}", "本次发布接管了 {rule}"),
+    "holds": Text(
         "in place of {rule}, only {held} gets calls until a rollout or a change of that rule",
         "在下一次发布或 {rule} 被修改之前，该规则的调用只发往 {held}",
     ),
-    "yields": (
+    "yields": Text(
         "the instances of {held} are being replaced, so new versions get calls without a rollout",
         "{held} 的实例正在被替换，因此新版本未经灰度发布就会收到调用",
     ),
 }
 _READERS = (
-    ("other readers that are watched in the last step: {}", "在最后一步受到观察的其他读取方：{}"),
-    (
+    Text(
+        "other readers that are watched in the last step: {}", "在最后一步受到观察的其他读取方：{}"
+    ),
+    Text(
         "other readers that are not judged, for lack of calls or of a right to them: {}",
         "因没有调用或无权查看而未经评判的其他读取方：{}",
     ),
 )
-_READER_HARMED = (
+_READER_HARMED = Text(
     "{detail} also reads the item, and is worse with {new} than before",
     "{detail} 也读取该配置项，使用 {new} 后比之前更差",
 )
-_ON_HOLD = (
+_ON_HOLD = Text(
     "on hold: promote the rollout to continue. It is still rolled back if {new} is worse",
     "已暂停：推进后继续。如果 {new} 更差，仍会回滚",
 )
-_PASSED = ("step passed", "本步已通过")
+_PASSED = Text("step passed", "本步已通过")
 _TIMES = {
-    "withdrawn": ("the step will be tried again after a pause", "暂停一段时间后会重试这一步"),
-    "retiring": (
+    "withdrawn": Text("the step will be tried again after a pause", "暂停一段时间后会重试这一步"),
+    "retiring": Text(
         "waiting {grace} s (--grace) for callers that may still use {loser}",
         "等待 {grace} 秒（--grace），因为可能还有调用方在使用 {loser}",
     ),
-    "judging": ("this step lasts at least {step} s", "这一步至少持续 {step} 秒"),
-    "watching": (
+    "judging": Text("this step lasts at least {step} s", "这一步至少持续 {step} 秒"),
+    "watching": Text(
         "keep {old} running in case of a rollback: this step lasts at least {watch} s",
         "请让 {old} 保持运行以备回滚：这一步至少持续 {watch} 秒",
     ),
 }
 _ENDS = {
-    "held": ("promote the rollout to continue, or abort it", "请推进发布以继续，或中止发布"),
-    "done": ("the instances of {old} can be stopped", "可以停止 {old} 的实例了"),
-    "rolled-back": ("the instances of {new} can be stopped", "可以停止 {new} 的实例了"),
+    "held": Text("promote the rollout to continue, or abort it", "请推进发布以继续，或中止发布"),
+    "done": Text("the instances of {old} can be stopped", "可以停止 {old} 的实例了"),
+    "rolled-back": Text("the instances of {new} can be stopped", "可以停止 {new} 的实例了"),
 }
 _WARNINGS = {
-    "callers": (
-        (
-            "these callers ignore the steps' percentages, and call a new instance as soon as it is "
-            "healthy: {detail}. If they balance by weight, as Dubbo does, use --by weights"
-        ),
-        (
-            "这些调用方不遵守各步骤的比例，新实例一旦健康就会被它们调用：{detail}。"
-            "对于遵守权重的调用方（如 Dubbo），请使用 --by weights"
-        ),
+    "callers": Text(
+        "these callers ignore the steps' percentages, and call a new instance as soon as it is "
+        "healthy: {detail}. If they balance by weight, as Dubbo does, use --by weights",
+        "这些调用方不遵守各步骤的比例，新实例一旦健康就会被它们调用：{detail}。"
+        "对于遵守权重的调用方（如 Dubbo），请使用 --by weights",
     ),
-    "dubbo": (
-        (
-            "Dubbo consumers ({detail}) follow the steps if they run Dubbo 3.3 or later and each "
-            "provider's application.version is its version. For older consumers, use --by weights"
-        ),
-        (
-            "Dubbo 消费者（{detail}）只有在使用 Dubbo 3.3 或更高版本、且各提供者的 "
-            "application.version 就是其版本时才遵守各步骤。对于更早的消费者，请使用 --by weights"
-        ),
+    "dubbo": Text(
+        "Dubbo consumers ({detail}) follow the steps if they run Dubbo 3.3 or later and each "
+        "provider's application.version is its version. For older consumers, use --by weights",
+        "Dubbo 消费者（{detail}）只有在使用 Dubbo 3.3 或更高版本、且各提供者的 "
+        "application.version 就是其版本时才遵守各步骤。对于更早的消费者，请使用 --by weights",
     ),
-    "weights": (
+    "weights": Text(
         "these callers follow the steps only if they balance by weight: {detail}",
         "这些调用方只有按权重均衡时才会跟随步骤：{detail}",
     ),
-    "unconfirmed": (
-        (
-            "only {detail} programs report which version of the item they use. The rollout assumes "
-            "that the other instances use a version as soon as they receive it"
-        ),
+    "unconfirmed": Text(
+        "only {detail} programs report which version of the item they use. The rollout assumes "
+        "that the other instances use a version as soon as they receive it",
         "只有 {detail} 个程序报告该配置项的版本：评判假定其他实例收到版本后即会采用",
     ),
-    "alone": (
+    "alone": Text(
         "no old instance is healthy, so {new} is judged by the time before, with no way back",
         "没有健康的旧实例，因此 {new} 无法回滚，只能与此前的调用比较",
     ),
-    "rejected": (
-        (
-            "{new} is compared with {old}, which an earlier rollout rolled back or replaced. "
-            "To skip the comparison, run `ss-govern rollout promote --all`"
-        ),
-        (
-            "{new} 的比较对象是 {old}，而它已在之前的发布中被回滚或取代。"
-            "要跳过比较，请执行 `ss-govern rollout promote --all`"
-        ),
+    "rejected": Text(
+        "{new} is compared with {old}, which an earlier rollout rolled back or replaced. "
+        "To skip the comparison, run `ss-govern rollout promote --all`",
+        "{new} 的比较对象是 {old}，而它已在之前的发布中被回滚或取代。"
+        "要跳过比较，请执行 `ss-govern rollout promote --all`",
     ),
-    "lanes": (
-        (
-            "instances in a lane ({detail}) are not part of the rollout. If they use "
-            "OpenTelemetry, set the resource attribute ssg.lane, or their calls are counted too"
-        ),
-        (
-            "泳道（{detail}）中的实例不参与评判。若它们使用 OpenTelemetry，"
-            "需要设置资源属性 ssg.lane，否则会被计入其版本"
-        ),
+    "lanes": Text(
+        "instances in a lane ({detail}) are not part of the rollout. If they use "
+        "OpenTelemetry, set the resource attribute ssg.lane, or their calls are counted too",
+        "泳道（{detail}）中的实例不参与评判。若它们使用 OpenTelemetry，"
+        "需要设置资源属性 ssg.lane，否则会被计入其版本",
     ),
-    "collector": (
+    "collector": Text(
         "a collector is too old, so only failed, slow and unanswered calls are judged: upgrade it",
         "有采集器版本过旧，只能评判失败、过慢和没有应答的调用：请升级",
     ),
-    "routes": (
+    "routes": Text(
         "a collector is too old, so the versions are not compared route by route: upgrade it",
         "有采集器版本过旧，无法逐个路由比较两个版本：请升级",
     ),
-    "apportioned": (
-        (
-            "a proxy counts statuses and durations for both versions together, so 4xx, redirects "
-            "and slow calls are judged only if the instances report their own calls"
-        ),
-        (
-            "代理把两个版本的状态码和耗时合在一起统计，"
-            "因此只有实例自己上报调用时才评判 4xx、重定向和慢调用"
-        ),
+    "apportioned": Text(
+        "a proxy counts statuses and durations for both versions together, so 4xx, redirects "
+        "and slow calls are judged only if the instances report their own calls",
+        "代理把两个版本的状态码和耗时合在一起统计，"
+        "因此只有实例自己上报调用时才评判 4xx、重定向和慢调用",
     ),
-    "worker": (
-        (
-            "no calls to either version were counted, so the service is treated as a queue "
-            "consumer. The steps' percentages do not apply, because a new consumer processes jobs "
-            "as soon as it starts. Until a call is counted, the instances are compared by their "
-            "consumer spans and their error logs"
-        ),
-        (
-            "两个版本都没有统计到调用，因此该服务被视为队列消费者。"
-            "各步骤的比例不起作用，因为新的消费者一启动就会处理任务。"
-            "在统计到调用之前，评判按消费者 span 和错误日志比较各实例"
-        ),
+    "worker": Text(
+        "no calls to either version were counted, so the service is treated as a queue "
+        "consumer. The steps' percentages do not apply, because a new consumer processes jobs "
+        "as soon as it starts. Until a call is counted, the instances are compared by their "
+        "consumer spans and their error logs",
+        "两个版本都没有统计到调用，因此该服务被视为队列消费者。"
+        "各步骤的比例不起作用，因为新的消费者一启动就会处理任务。"
+        "在统计到调用之前，评判按消费者 span 和错误日志比较各实例",
     ),
-    "nameless": (
-        (
-            "these callers have no name, so their SDK does not report their calls: {detail}. "
-            "Give each a name with `ssgovern.connect(client_name=...)`"
-        ),
-        (
-            "这些调用方没有名字，因此其 SDK 不会上报调用：{detail}。"
-            "请用 `ssgovern.connect(client_name=...)` 为它们命名"
-        ),
+    "nameless": Text(
+        "these callers have no name, so their SDK does not report their calls: {detail}. "
+        "Give each a name with `ssgovern.connect(client_name=...)`",
+        "这些调用方没有名字，因此其 SDK 不会上报调用：{detail}。"
+        "请用 `ssgovern.connect(client_name=...)` 为它们命名",
     ),
-    "no-calls": (
-        (
-            "no recent calls to this service were counted, and a step cannot pass without calls "
-            "unless you promote it. If the service does receive calls and uses OpenTelemetry, "
-            "check that it sets the resource attribute ssg.namespace={namespace}"
-        ),
-        (
-            "最近没有统计到对该服务的调用；没有调用时，除非手动推进，否则步骤不会通过。"
-            "如果该服务确实有调用并且使用 OpenTelemetry，"
-            "请检查它是否设置了资源属性 ssg.namespace={namespace}"
-        ),
+    "no-calls": Text(
+        "no recent calls to this service were counted, and a step cannot pass without calls "
+        "unless you promote it. If the service does receive calls and uses OpenTelemetry, "
+        "check that it sets the resource attribute ssg.namespace={namespace}",
+        "最近没有统计到对该服务的调用；没有调用时，除非手动推进，否则步骤不会通过。"
+        "如果该服务确实有调用并且使用 OpenTelemetry，"
+        "请检查它是否设置了资源属性 ssg.namespace={namespace}",
     ),
 }
 
@@ -452,23 +392,25 @@ def old_name(rollout: Rollout, language: int = 0) -> str:
     """Name the old version."""
     if rollout.plan.config:
         return _item_version(rollout.old_config, language)
-    unnamed = ("the old version", "旧版本")[language]
+    unnamed = Text("the old version", "旧版本")[language]
     return ", ".join(each or unnamed for each in rollout.old_versions) or unnamed
 
 
 def _item_version(number: int, language: int) -> str:
-    return f"{('version', '版本')[language]} {number}"
+    return f"{Text('version', '版本')[language]} {number}"
 
 
 def title(rollout: Rollout, language: int = 0) -> str:
     """Say what is rolled out."""
     new = f"{rollout.plan.config} {new_name(rollout, language)}".lstrip()
-    return (f"rollout {rollout.number} to {new}", f"第 {rollout.number} 次发布：{new}")[language]
+    return Text(f"rollout {rollout.number} to {new}", f"第 {rollout.number} 次发布：{new}")[
+        language
+    ]
 
 
 def steps(rollout: Rollout, language: int = 0) -> list[str]:
     """Name each step."""
-    words = {"confirm": ("confirm", "确认")[language], ALL: ("all", "全量")[language]}
+    words = {"confirm": Text("confirm", "确认")[language], ALL: Text("all", "全量")[language]}
     return [words.get(each) or f"{each:g}%" for each in rollout.plan.steps]
 
 
@@ -484,7 +426,7 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
     elif event.route:
         text += _ON_ROUTE[language].format(event.route)
     if event.sign:
-        text += (f" (sign: {event.sign})", f"（迹象：{event.sign}）")[language]
+        text += Text(f" (sign: {event.sign})", f"（迹象：{event.sign}）")[language]
     elif event.state == "retiring" and not text and (why := why_unjudged(rollout)):
         text = _filled(_UNJUDGED[why], rollout, language, "")
     if event.by and language:
@@ -520,12 +462,12 @@ def event(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
 
 def change(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
     """Describe a move of the traffic for the list of changes."""
-    what = (f"{happened.percent:g}% of the traffic", f"{happened.percent:g}% 的流量")[language]
+    what = Text(f"{happened.percent:g}% of the traffic", f"{happened.percent:g}% 的流量")[language]
     if happened.state != "shifting":
         texts = _maybe_alone(happened) or _OUTCOMES.get(happened.state, _STATES[happened.state])
         what = _filled(texts, rollout, language, "")
     reason = _cause(rollout, happened.model_copy(update={"by": ""}), language)
-    return (", ", "，")[language].join(filter(None, (title(rollout, language), what, reason)))
+    return Text(", ", "，")[language].join(filter(None, (title(rollout, language), what, reason)))
 
 
 def warnings(rollout: Rollout, language: int = 0) -> list[str]:
@@ -563,7 +505,7 @@ def readers(rollout: Rollout, language: int = 0) -> str:
     """Name the other services that follow the item."""
     watched = [each for each in rollout.readers if each not in rollout.unwatched]
     pairs = zip(_READERS, (watched, rollout.unwatched), strict=True)
-    return ("; ", "；")[language].join(e[language].format(", ".join(n)) for e, n in pairs if n)
+    return Text("; ", "；")[language].join(e[language].format(", ".join(n)) for e, n in pairs if n)
 
 
 def stall(rollout: Rollout, language: int = 0) -> str:
@@ -574,8 +516,10 @@ def stall(rollout: Rollout, language: int = 0) -> str:
     if rollout.awaits_recovery:
         return change(rollout, next(e for e in reversed(rollout.events) if e.is_shared), language)
     if rollout.waits_for in ("counts", "calls", "doubt"):
-        return (f"{name} cannot be judged at {share}", f"{name} 在 {share} 时无法评判")[language]
-    return (f"{name} is stalled at {share}", f"{name} 停在了 {share}")[language]
+        return Text(f"{name} cannot be judged at {share}", f"{name} 在 {share} 时无法评判")[
+            language
+        ]
+    return Text(f"{name} is stalled at {share}", f"{name} 停在了 {share}")[language]
 
 
 def warning(rollout: Rollout, kind: str, language: int = 0) -> str:
@@ -638,9 +582,11 @@ def counts(
     comma, colon, semicolon = ((", ", ": ", "; "), ("，", "：", "；"))[language]
 
     def figures(e: CallSummary) -> str:
-        failed = (f"{e.failed} of {e.calls} calls failed", f"{e.calls} 次调用中 {e.failed} 次失败")
-        found = [failed[language]] if e.calls else [("no calls", "没有调用")[language]]
-        found += [(f"{e.slow} slow", f"{e.slow} 次过慢")[language]] if e.slow else []
+        failed = Text(
+            f"{e.failed} of {e.calls} calls failed", f"{e.calls} 次调用中 {e.failed} 次失败"
+        )
+        found = [failed[language]] if e.calls else [Text("no calls", "没有调用")[language]]
+        found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢")[language]] if e.slow else []
         found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
         return comma.join([*found, *sign_counts(e, language)])
 
@@ -651,7 +597,7 @@ def counts(
 def old_side(rollout: Rollout, old: CallSummary, language: int = 0) -> str:
     """Name the old version, and say if its figures are from before the new one had all traffic."""
     name = old_name(rollout, language)
-    return (f"{name} before", f"此前的 {name}")[language] if old.is_before else name
+    return Text(f"{name} before", f"此前的 {name}")[language] if old.is_before else name
 
 
 def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
@@ -660,14 +606,14 @@ def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
     if (rollout.is_alone or rollout.is_worker) and not new.calls:
         return ""
     if new.failing_at_most > 0.9 and new.failed < new.calls / 2 + 1:
-        texts = (
+        texts = Text(
             f"{name} has received too few calls to estimate how often it fails",
             f"{name} 收到的调用太少，无法估计其失败率",
         )
     elif new.failing_at_most > 0.9:
         return ""
     else:
-        texts = (
+        texts = Text(
             f"{new.calls} calls cannot rule out that {name} fails up to {share}% of its calls",
             f"{new.calls} 次调用不能排除 {name} 的失败率高达 {share}%",
         )
@@ -688,14 +634,16 @@ def grounds(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
 
 
 def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: int) -> str:
-    parts = [(": ", "：")[language].join(filter(None, (what, _cause(rollout, happened, language))))]
+    parts = [
+        Text(": ", "：")[language].join(filter(None, (what, _cause(rollout, happened, language))))
+    ]
     new, old = happened.new, happened.old
     if happened.new_on_route and happened.old_on_route:
         on_route = counts(rollout, happened.new_on_route, happened.old_on_route, language)
-        parts.append(("On that route, {}", "该路由上，{}")[language].format(on_route))
+        parts.append(Text("On that route, {}", "该路由上，{}")[language].format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):
         parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared))
-    return (". ", "。")[language].join(filter(None, parts))
+    return Text(". ", "。")[language].join(filter(None, parts))
 
 
 def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str) -> str:
@@ -707,7 +655,7 @@ def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str
         winner=winner,
         loser=loser,
         detail=detail,
-        named=detail and (": ", "：")[language] + detail,
+        named=detail and Text(": ", "：")[language] + detail,
         namespace=rollout.namespace,
         running=rollout.running_new,
         wanted=rollout.wanted_new,

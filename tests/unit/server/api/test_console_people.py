@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.sdk.client.operating.audit import AuditPage
 from ssgovern.sdk.client.operating.observed import ClusterFact, Event, EventKind, EventPage
@@ -11,7 +12,6 @@ from ssgovern.server.api.http.console.audit_text import describe
 from ssgovern.server.api.http.console.client_views import audit
 from ssgovern.server.api.http.console.event_views import EventSelection, events
 from ssgovern.server.api.http.console.rendering import renderers
-from ssgovern.server.api.http.console.texts import LANGUAGES, Language
 from ssgovern.server.api.native.access import GUARDS
 from ssgovern.server.api.native.audit import name_of
 from ssgovern.wire.pb import native_pb2

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from ssgovern import limits
+from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.core.controller.access import (
     EMPTY_ACCESS,
     AccessState,
@@ -27,7 +28,6 @@ from ssgovern.server.api.http.console.access_forms import (
 )
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import renderers
-from ssgovern.server.api.http.console.texts import LANGUAGES, Language
 from ssgovern.server.service.roles import ACTIONS, BUILT_IN
 from ssgovern.wire.pb import native_pb2
 

@@ -20,6 +20,7 @@ from support.ports import free_port
 from support.web import Site
 
 from ssgovern import limits
+from ssgovern.bilingual import LANGUAGES
 from ssgovern.errors import ShuttingDownError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
 from ssgovern.sdk.client.operating.observed import EventKind, FieldChange
@@ -31,7 +32,7 @@ from ssgovern.server.api.http.console.extensions import extensions
 from ssgovern.server.api.http.console.live import difference
 from ssgovern.server.api.http.console.rendering import View, count, dom_id, renderers, size, span
 from ssgovern.server.api.http.console.summary import ClusterSummary
-from ssgovern.server.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
+from ssgovern.server.api.http.console.texts import OWN_TEXTS, TEXTS, language_of
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.health.findings import Level, found
 from ssgovern.server.node.config.keys import HttpConfig

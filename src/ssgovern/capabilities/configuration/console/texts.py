@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.configuration.content.left_out import REASONS
 
 _REASONS_IN_CHINESE = {
@@ -46,465 +47,440 @@ _REASONS_IN_CHINESE = {
     "as_text": "语法有误，已作为文本导入",
 }
 
-TEXTS: dict[str, tuple[str, str]] = {
+TEXTS = {
     **{f"transfer_{kind}": (text, _REASONS_IN_CHINESE[kind]) for kind, text in REASONS.items()},
-    "role_is_config_reader": ("reads configuration", "读取配置"),
-    "role_is_config_publisher": ("also publishes configuration", "还可发布配置"),
-    "config": ("Configuration", "配置"),
-    "tab_config": ("Configuration", "配置"),
-    "config_own": (
-        "The service's own items begin with {prefix}",
-        "该服务自己的配置项以 {prefix} 开头",
+    "role_is_config_reader": Text("reads configuration", "读取配置"),
+    "role_is_config_publisher": Text("also publishes configuration", "还可发布配置"),
+    "config": Text("Configuration", "配置"),
+    "tab_config": Text("Configuration", "配置"),
+    "config_own": Text(
+        "The service's own items begin with {prefix}", "该服务自己的配置项以 {prefix} 开头"
     ),
-    "config_search": ("Search names: any part", "搜索名称（Data ID）的任意部分"),
-    "config_search_text": ("Search contents, e.g. a host", "搜索内容，如主机名"),
-    "config_every_group": ("All groups", "全部分组"),
-    "config_count": ("Items: {n}", "配置项：{n}"),
-    "config_found": ("Found {n} of {of}", "在 {of} 个中找到 {n} 个"),
-    "config_found_page": ("Found on this page: {n}", "本页找到 {n} 个"),
-    "config_search_all": ("Search all namespaces and groups", "在全部命名空间和分组中搜索"),
-    "config_search_on": (
+    "config_search": Text("Search names: any part", "搜索名称（Data ID）的任意部分"),
+    "config_search_text": Text("Search contents, e.g. a host", "搜索内容，如主机名"),
+    "config_every_group": Text("All groups", "全部分组"),
+    "config_count": Text("Items: {n}", "配置项：{n}"),
+    "config_found": Text("Found {n} of {of}", "在 {of} 个中找到 {n} 个"),
+    "config_found_page": Text("Found on this page: {n}", "本页找到 {n} 个"),
+    "config_search_all": Text("Search all namespaces and groups", "在全部命名空间和分组中搜索"),
+    "config_search_on": Text(
         "Nothing found so far. Next searches the remaining items.",
         "目前没有找到。点击下一页继续搜索其余配置项。",
     ),
-    "config_no_more": (
-        "No further items. Earlier pages may have some.",
-        "后面没有更多配置项。前面的页中可能还有。",
+    "config_no_more": Text(
+        "No further items. Earlier pages may have some.", "后面没有更多配置项。前面的页中可能还有。"
     ),
-    "config_no_match": ("No item here matches", "此处没有匹配的配置项"),
-    "config_matches_elsewhere": (
-        "Found in other namespaces or groups: {n}",
-        "在其他命名空间或分组中找到 {n} 个",
+    "config_no_match": Text("No item here matches", "此处没有匹配的配置项"),
+    "config_matches_elsewhere": Text(
+        "Found in other namespaces or groups: {n}", "在其他命名空间或分组中找到 {n} 个"
     ),
-    "config_none_here": ("No items here", "此处没有配置项"),
-    "config_elsewhere": ("There are items in:", "配置项位于："),
-    "config_upgrading": (
+    "config_none_here": Text("No items here", "此处没有配置项"),
+    "config_elsewhere": Text("There are items in:", "配置项位于："),
+    "config_upgrading": Text(
         "Until all nodes are upgraded, this shows only {ns} / {group}, and names by their start.",
         "所有节点升级完成之前，仅显示 {ns} / {group}，且只按名称开头搜索。",
     ),
-    "config_continue": ("Continue", "继续"),
-    "config_new_namespace": (
+    "config_continue": Text("Continue", "继续"),
+    "config_new_namespace": Text(
         "The namespace {ns} does not exist yet: publishing creates it.",
         "命名空间 {ns} 尚不存在：发布后将创建它。",
     ),
-    "config_meant": (" Did you mean {ns}?", "你是指 {ns} 吗？"),
-    "config_nacos_public": (
-        (
-            "Nacos clients that ask for public read the namespace default, unless the setting"
-            " nacos.namespace names another. For them, choose default."
-        ),
-        (
-            "请求 public 的 Nacos 客户端读取的是命名空间 default（除非 nacos.namespace 另有指定）。"
-            "要供它们使用，请选择 default。"
-        ),
+    "config_meant": Text(" Did you mean {ns}?", "你是指 {ns} 吗？"),
+    "config_nacos_public": Text(
+        "Nacos clients that ask for public read the namespace default, unless the setting"
+        " nacos.namespace names another. For them, choose default.",
+        "请求 public 的 Nacos 客户端读取的是命名空间 default（除非 nacos.namespace 另有指定）。"
+        "要供它们使用，请选择 default。",
     ),
-    "config_nacos_group": (
+    "config_nacos_group": Text(
         "Nacos clients that ask for DEFAULT_GROUP read the group default, not this one.",
         "请求 DEFAULT_GROUP 的 Nacos 客户端读取的是分组 default，而不是此分组。",
     ),
-    "config_copy_all": ("Copy all to…", "全部复制到…"),
-    "copy_namespace_all": ("Copy all items of {ns}", "复制 {ns} 的全部配置项"),
-    "tick_matching": ("Select all matches", "全选所有匹配项"),
-    "tick_too_many": (
+    "config_copy_all": Text("Copy all to…", "全部复制到…"),
+    "copy_namespace_all": Text("Copy all items of {ns}", "复制 {ns} 的全部配置项"),
+    "tick_matching": Text("Select all matches", "全选所有匹配项"),
+    "tick_too_many": Text(
         "At most {n} items can be selected at once. Narrow the search.",
         "一次最多可选择 {n} 个配置项，请缩小搜索范围。",
     ),
-    "tick_all": ("Select all items on this page", "选择本页的全部配置项"),
-    "ticked_n": ("Selected: {n}", "已选择：{n}"),
-    "ticked_names": ("Selected items", "已选择的配置项"),
-    "ticked_copy": ("Copy to…", "复制到…"),
-    "ticked_replace": ("Replace text…", "替换文本…"),
-    "ticked_export": ("Export…", "导出…"),
-    "ticked_delete": ("Delete…", "删除…"),
-    "ticked_title_copy": ("Copy the selected items", "复制所选配置项"),
-    "ticked_title_replace": ("Replace text in the selected items", "在所选配置项中替换文本"),
-    "ticked_title_export": ("Export the selected items", "导出所选配置项"),
-    "ticked_title_delete": ("Delete the selected items", "删除所选配置项"),
-    "ticked_none": ("select items in the list first", "请先在列表中选择配置项"),
-    "ticked_too_many": (
+    "tick_all": Text("Select all items on this page", "选择本页的全部配置项"),
+    "ticked_n": Text("Selected: {n}", "已选择：{n}"),
+    "ticked_names": Text("Selected items", "已选择的配置项"),
+    "ticked_copy": Text("Copy to…", "复制到…"),
+    "ticked_replace": Text("Replace text…", "替换文本…"),
+    "ticked_export": Text("Export…", "导出…"),
+    "ticked_delete": Text("Delete…", "删除…"),
+    "ticked_title_copy": Text("Copy the selected items", "复制所选配置项"),
+    "ticked_title_replace": Text("Replace text in the selected items", "在所选配置项中替换文本"),
+    "ticked_title_export": Text("Export the selected items", "导出所选配置项"),
+    "ticked_title_delete": Text("Delete the selected items", "删除所选配置项"),
+    "ticked_none": Text("select items in the list first", "请先在列表中选择配置项"),
+    "ticked_too_many": Text(
         "this is too much at once: select at most {n} items, or fewer if they are large",
         "一次处理的内容过多：最多选择 {n} 个配置项，内容较大时请再减少",
     ),
-    "export_one_namespace": (
+    "export_one_namespace": Text(
         "a zip file holds one namespace, but the selected items are in {names}",
         "一个 zip 文件只能包含一个命名空间，而所选配置项位于 {names}",
     ),
-    "replace_text": (
+    "replace_text": Text(
         "Every occurrence is replaced, exactly as typed. Each changed item gets a new version.",
         "按输入的原样替换所有出现之处。每个被更改的配置项都会生成新版本。",
     ),
-    "replace_old": ("Replace", "查找"),
-    "replace_new": ("With", "替换为"),
-    "replace_what": ("enter a short text to replace", "请输入要替换的简短文本"),
-    "config_replaced": ("text replaced in the console", "在控制台替换文本"),
-    "done_config_replace": ("Replace text in configuration", "替换配置中的文本"),
-    "delete_text": (
+    "replace_old": Text("Replace", "查找"),
+    "replace_new": Text("With", "替换为"),
+    "replace_what": Text("enter a short text to replace", "请输入要替换的简短文本"),
+    "config_replaced": Text("text replaced in the console", "在控制台替换文本"),
+    "done_config_replace": Text("Replace text in configuration", "替换配置中的文本"),
+    "delete_text": Text(
         "Programs keep the last value they have; new ones find none. Versions can be restored.",
         "运行中的程序保留最后的值，新启动的程序将找不到它们。各版本仍保留，可以回滚。",
     ),
-    "delete_n": ("Delete all ({n})", "全部删除（{n}）"),
-    "done_config_delete_ticked": ("Delete configuration", "删除配置"),
-    "did_config_deletions": ("Items deleted: {n}", "已删除的配置项：{n}"),
-    "did_config_deletions_proposed": (
+    "delete_n": Text("Delete all ({n})", "全部删除（{n}）"),
+    "done_config_delete_ticked": Text("Delete configuration", "删除配置"),
+    "did_config_deletions": Text("Items deleted: {n}", "已删除的配置项：{n}"),
+    "did_config_deletions_proposed": Text(
         "Items deleted: {n}; waiting for approval: {waiting}",
         "已删除的配置项：{n}；等待批准：{waiting}",
     ),
-    "batch_faulty": (
+    "batch_faulty": Text(
         "Nothing can be published until these items are corrected or left out: {n}",
         "以下 {n} 个配置项须先改正或去掉，才能发布",
     ),
-    "merge_meanwhile": (
+    "merge_meanwhile": Text(
         "{who} published version {n} while you were editing, with this change:",
         "你开始编辑后，{who} 发布了版本 {n}，更改如下：",
     ),
-    "merge": ("Merge it into my edit", "合并到我的编辑中"),
-    "merge_clean": ("The two edits change different lines.", "两次编辑更改的是不同的行。"),
-    "merge_conflicts": (
+    "merge": Text("Merge it into my edit", "合并到我的编辑中"),
+    "merge_clean": Text("The two edits change different lines.", "两次编辑更改的是不同的行。"),
+    "merge_conflicts": Text(
         "Places that both edits change: {n}. The editor will show both texts there.",
         "有 {n} 处双方都作了更改，编辑器会在这些位置同时显示两种文本。",
     ),
-    "merge_not": ("Or overwrite version {n}", "或覆盖版本 {n}"),
-    "merge_open": (
+    "merge_not": Text("Or overwrite version {n}", "或覆盖版本 {n}"),
+    "merge_open": Text(
         "line {n}: both edits changed this; keep one text, and delete the three lines of markers",
         "第 {n} 行：双方都更改了此处；请保留一种文本，并删除三行标记",
     ),
-    "followers": ("Programs", "使用方"),
-    "followers_none": ("No running program follows this item.", "没有运行中的程序订阅此配置项。"),
-    "followers_using": ("{n} on version {version}", "{n} 个使用版本 {version}"),
-    "followers_rejecting": ("{n} rejected an update", "{n} 个拒绝了更新"),
-    "followers_partial": (
+    "followers": Text("Programs", "使用方"),
+    "followers_none": Text(
+        "No running program follows this item.", "没有运行中的程序订阅此配置项。"
+    ),
+    "followers_using": Text("{n} on version {version}", "{n} 个使用版本 {version}"),
+    "followers_rejecting": Text("{n} rejected an update", "{n} 个拒绝了更新"),
+    "followers_partial": Text(
         "No answer from node {nodes}: its programs are not listed.",
         "节点 {nodes} 未响应，其上的程序未列出。",
     ),
-    "follower_rejected": ("rejected", "已拒绝"),
-    "config_export": ("Export as zip", "导出为 zip"),
-    "config_all_groups": ("All groups of {ns}", "{ns} 的全部分组"),
-    "export_text": (
+    "follower_rejected": Text("rejected", "已拒绝"),
+    "config_export": Text("Export as zip", "导出为 zip"),
+    "config_all_groups": Text("All groups of {ns}", "{ns} 的全部分组"),
+    "export_text": Text(
         "The current versions of the items that you may read, without history.",
         "你有权读取的配置项的当前版本，不含历史。",
     ),
-    "export_count": ("Items: {n}; groups: {groups}", "配置项：{n}；分组：{groups}"),
-    "export_download": ("Download", "下载"),
-    "export_one_group": ("Only the group {group}", "仅分组 {group}"),
-    "left_out_count": ("Left out: {n}", "已跳过：{n}"),
-    "did_leave_out": ("{told}; left out: {n}", "{told}；已跳过：{n}"),
-    "batch_stopped": (
+    "export_count": Text("Items: {n}; groups: {groups}", "配置项：{n}；分组：{groups}"),
+    "export_download": Text("Download", "下载"),
+    "export_one_group": Text("Only the group {group}", "仅分组 {group}"),
+    "left_out_count": Text("Left out: {n}", "已跳过：{n}"),
+    "did_leave_out": Text("{told}; left out: {n}", "{told}；已跳过：{n}"),
+    "batch_stopped": Text(
         "Stopped; items published so far: {n}. {reason}",
         "已中止；此前已发布的配置项：{n}。{reason}",
     ),
-    "batch_changed": (
+    "batch_changed": Text(
         "nothing was published: an item or this form changed after the preview. Check again",
         "预览之后配置项或此表单又有更改，因此未发布任何内容：请重新检查",
     ),
-    "batch_twice": (
+    "batch_twice": Text(
         "{name} would go into the group {group} twice: keep the groups, or leave one out",
         "两个配置项都将成为分组 {group} 中的 {name}：请保留各自的分组，或去掉其中一个",
     ),
-    "done_purge_config": ("Purge old versions of {name}", "清除 {name} 的旧版本"),
-    "done_config_purge": ("Purge old versions of {service}", "清除 {service} 的旧版本"),
-    "config_not_searched": (
+    "done_purge_config": Text("Purge old versions of {name}", "清除 {name} 的旧版本"),
+    "done_config_purge": Text("Purge old versions of {service}", "清除 {service} 的旧版本"),
+    "config_not_searched": Text(
         "Not searched, because secret, not UTF-8 or a version on trial ({n}):",
         "未搜索（密文、非 UTF-8 或灰度版本，{n} 个）：",
     ),
-    "config_import": ("Import a zip", "导入 zip"),
-    "config_imported": ("imported in the console", "在控制台导入"),
-    "did_config_batch": ("Items published: {n}", "已发布的配置项：{n}"),
-    "did_config_batch_proposed": (
+    "config_import": Text("Import a zip", "导入 zip"),
+    "config_imported": Text("imported in the console", "在控制台导入"),
+    "did_config_batch": Text("Items published: {n}", "已发布的配置项：{n}"),
+    "did_config_batch_proposed": Text(
         "Items published: {n}; waiting for approval: {waiting}",
         "已发布的配置项：{n}；等待批准：{waiting}",
     ),
-    "config_copy": ("Copy to…", "复制到…"),
-    "config_copied": ("copied from {place}", "复制自 {place}"),
-    "done_config_copy": ("Copy configuration", "复制配置"),
-    "copy_one": ("Copy {name}", "复制 {name}"),
-    "copy_all": ("Copy all items of the group", "复制分组中的全部配置项"),
-    "copy_text": (
+    "config_copy": Text("Copy to…", "复制到…"),
+    "config_copied": Text("copied from {place}", "复制自 {place}"),
+    "done_config_copy": Text("Copy configuration", "复制配置"),
+    "copy_one": Text("Copy {name}", "复制 {name}"),
+    "copy_all": Text("Copy all items of the group", "复制分组中的全部配置项"),
+    "copy_text": Text(
         "Current versions are copied, without history. Other items are left unchanged.",
         "复制当前版本，不含历史。其他配置项保持不变。",
     ),
-    "copy_namespace": ("To namespace", "目标命名空间"),
-    "copy_group": ("To group", "目标分组"),
-    "copy_elsewhere": ("choose another namespace or group", "请选择其他命名空间或分组"),
-    "copy_nothing": ("there is nothing to copy in {place}", "{place} 中没有可复制的配置项"),
-    "copy_group_hint": ("the same", "保持不变"),
-    "copy_keeps_groups": (
+    "copy_namespace": Text("To namespace", "目标命名空间"),
+    "copy_group": Text("To group", "目标分组"),
+    "copy_elsewhere": Text("choose another namespace or group", "请选择其他命名空间或分组"),
+    "copy_nothing": Text("there is nothing to copy in {place}", "{place} 中没有可复制的配置项"),
+    "copy_group_hint": Text("the same", "保持不变"),
+    "copy_keeps_groups": Text(
         "a copy of all groups keeps their names: leave the group empty",
         "复制全部分组时保留各分组的名称：请将目标分组留空",
     ),
-    "copy_too_long": (
+    "copy_too_long": Text(
         "this is too much for the console: use ss-govern config copy",
         "内容对控制台来说过多：请用 ss-govern config copy 复制",
     ),
-    "done_config_import": ("Import configuration", "导入配置"),
-    "zip_text": (
-        (
-            "A file exported by this console, Nacos or Apollo. Items not in the file are left "
-            "unchanged. For larger files, use ss-govern config import --for-nacos."
-        ),
-        (
-            "由本控制台、Nacos 或 Apollo 导出的文件。文件中没有的配置项保持不变。"
-            "更大的文件请用 ss-govern config import --for-nacos。"
-        ),
+    "done_config_import": Text("Import configuration", "导入配置"),
+    "zip_text": Text(
+        "A file exported by this console, Nacos or Apollo. Items not in the file are left "
+        "unchanged. For larger files, use ss-govern config import --for-nacos.",
+        "由本控制台、Nacos 或 Apollo 导出的文件。文件中没有的配置项保持不变。"
+        "更大的文件请用 ss-govern config import --for-nacos。",
     ),
-    "zip_file": (
-        "Zip file, up to {size} and {n} items",
-        "zip 文件，最大 {size}，最多 {n} 个配置项",
+    "zip_file": Text(
+        "Zip file, up to {size} and {n} items", "zip 文件，最大 {size}，最多 {n} 个配置项"
     ),
-    "zip_too_many": (
+    "zip_too_many": Text(
         "the console imports up to {n} items or {mib} MiB. For this file, run: {command}",
         "控制台最多导入 {n} 个配置项或 {mib} MiB。请用命令导入此文件：{command}",
     ),
-    "zip_invalid": (
+    "zip_invalid": Text(
         "To import items with invalid syntax as text, use ss-govern config import with:",
         "要把语法有误的配置项作为文本导入，请用 ss-govern config import 并加上：",
     ),
-    "zip_namespace": (
+    "zip_namespace": Text(
         "Namespace: default for Nacos's public, otherwise Nacos's namespace ID",
         "命名空间：Nacos 的 public 对应 default，其他填 Nacos 的命名空间 ID",
     ),
-    "zip_keep_groups": (
+    "zip_keep_groups": Text(
         "Keep the name DEFAULT_GROUP; Nacos clients will not find these items",
         "保留分组名 DEFAULT_GROUP；Nacos 客户端将读不到这些配置项",
     ),
-    "zip_twice": (
+    "zip_twice": Text(
         "DEFAULT_GROUP and default become one group, and both have {names}: remove one of each",
         "DEFAULT_GROUP 与 default 将合为一个分组，而两者都有 {names}：请各去掉其中一个",
     ),
-    "zip_group": ("Into this group", "导入到此分组"),
-    "zip_group_hint": ("as in the file", "以文件为准"),
-    "zip_env": ("Apollo environment", "Apollo 的环境"),
-    "zip_folder": ("Folder in the file (--folder)", "压缩包中的目录（--folder）"),
-    "zip_folder_hint": ("detected", "自动识别"),
-    "zip_nothing": ("There are no items to publish.", "没有可发布的配置项。"),
-    "zip_unchanged": ("Already up to date: {n}", "已是最新：{n}"),
-    "zip_missing": ("choose a zip file first", "请先选择 zip 文件"),
-    "zip_too_long": (
+    "zip_group": Text("Into this group", "导入到此分组"),
+    "zip_group_hint": Text("as in the file", "以文件为准"),
+    "zip_env": Text("Apollo environment", "Apollo 的环境"),
+    "zip_folder": Text("Folder in the file (--folder)", "压缩包中的目录（--folder）"),
+    "zip_folder_hint": Text("detected", "自动识别"),
+    "zip_nothing": Text("There are no items to publish.", "没有可发布的配置项。"),
+    "zip_unchanged": Text("Already up to date: {n}", "已是最新：{n}"),
+    "zip_missing": Text("choose a zip file first", "请先选择 zip 文件"),
+    "zip_too_long": Text(
         "this is too much for the console: use ss-govern config export",
         "内容对控制台来说过多：请用 ss-govern config export 导出",
     ),
-    "zip_same": ("All items are already up to date.", "所有配置项均已如此。"),
-    "converted_from": ("converted from {form}", "已从 {form} 转换"),
-    "zip_new": ("new", "新"),
-    "zip_publish": ("Publish all ({n})", "全部发布（{n}）"),
-    "config_none": ("No items", "没有配置项"),
-    "config_none_text": (
-        (
-            "Items are settings for your programs, with a version for every change. Create one or"
-            " import a Nacos or Apollo export above, or run: ss-govern config publish FILE"
-        ),
-        (
-            "配置项是程序运行所用的配置，每次更改都是一个版本。可在上方新建，或导入 Nacos、Apollo "
-            "的导出文件，也可在终端执行：ss-govern config publish FILE"
-        ),
+    "zip_same": Text("All items are already up to date.", "所有配置项均已如此。"),
+    "converted_from": Text("converted from {form}", "已从 {form} 转换"),
+    "zip_new": Text("new", "新"),
+    "zip_publish": Text("Publish all ({n})", "全部发布（{n}）"),
+    "config_none": Text("No items", "没有配置项"),
+    "config_none_text": Text(
+        "Items are settings for your programs, with a version for every change. Create one or"
+        " import a Nacos or Apollo export above, or run: ss-govern config publish FILE",
+        "配置项是程序运行所用的配置，每次更改都是一个版本。可在上方新建，或导入 Nacos、Apollo "
+        "的导出文件，也可在终端执行：ss-govern config publish FILE",
     ),
-    "config_first": ("First page", "第一页"),
-    "config_new": ("New item", "新建配置项"),
-    "config_name_help": (
+    "config_first": Text("First page", "第一页"),
+    "config_new": Text("New item", "新建配置项"),
+    "config_name_help": Text(
         "Programs read the item by this name. Its ending suggests the type.",
         "程序按此名称读取配置项。扩展名用于推断类型。",
     ),
-    "config_namespace_help": ("Choose one, or type a new name.", "请选择，或输入新名称。"),
-    "config_group_help": ("The group that the programs read from.", "程序从此分组读取配置。"),
-    "config_type_help": ("The content is checked as this type.", "内容按此类型检查。"),
-    "config_comment_help": ("Optional. Kept in the history.", "可选，记入历史。"),
-    "config_labels_help": ("One name=value on each line.", "每行一个 名称=值。"),
-    "config_details": ("Details", "其他信息"),
-    "type": ("Type", "类型"),
-    "size": ("Size", "大小"),
-    "description": ("Description", "说明"),
-    "labels": ("Labels", "标签"),
-    "comment": ("Comment", "备注"),
-    "comment_hint": ("reason for the change", "原因，记入历史"),
-    "content": ("Content", "内容"),
-    "author": ("Published by", "发布者"),
-    "published": ("Published", "发布时间"),
-    "history": ("History", "历史"),
-    "history_more": (
+    "config_namespace_help": Text("Choose one, or type a new name.", "请选择，或输入新名称。"),
+    "config_group_help": Text("The group that the programs read from.", "程序从此分组读取配置。"),
+    "config_type_help": Text("The content is checked as this type.", "内容按此类型检查。"),
+    "config_comment_help": Text("Optional. Kept in the history.", "可选，记入历史。"),
+    "config_labels_help": Text("One name=value on each line.", "每行一个 名称=值。"),
+    "config_details": Text("Details", "其他信息"),
+    "type": Text("Type", "类型"),
+    "size": Text("Size", "大小"),
+    "description": Text("Description", "说明"),
+    "labels": Text("Labels", "标签"),
+    "comment": Text("Comment", "备注"),
+    "comment_hint": Text("reason for the change", "原因，记入历史"),
+    "content": Text("Content", "内容"),
+    "author": Text("Published by", "发布者"),
+    "published": Text("Published", "发布时间"),
+    "history": Text("History", "历史"),
+    "history_more": Text(
         "These are the newest. ss-govern config history shows all that are kept.",
         "仅显示最新的版本。ss-govern config history 可显示所有保留的版本。",
     ),
-    "history_compare": ("Compare", "比较"),
-    "history_with": ("with", "与"),
-    "no_line_end": ("no newline at end", "行尾无换行"),
-    "edit": ("Edit", "编辑"),
-    "restore": ("Restore", "回滚"),
-    "delete": ("Delete", "删除"),
-    "difference": ("Difference", "差异"),
-    "difference_old": ("Before", "更改前"),
-    "difference_new": ("After", "更改后"),
-    "present": ("present", "当前"),
-    "on_trial": ("on trial", "灰度中"),
-    "trial_n": ("Version {n} is on trial", "版本 {n} 正在灰度"),
-    "trial_text": (
-        (
-            "On trial with {who}; the others have version {present}. To edit the item, promote or"
-            " abandon this version first."
-        ),
+    "history_compare": Text("Compare", "比较"),
+    "history_with": Text("with", "与"),
+    "no_line_end": Text("no newline at end", "行尾无换行"),
+    "edit": Text("Edit", "编辑"),
+    "restore": Text("Restore", "回滚"),
+    "delete": Text("Delete", "删除"),
+    "difference": Text("Difference", "差异"),
+    "difference_old": Text("Before", "更改前"),
+    "difference_new": Text("After", "更改后"),
+    "present": Text("present", "当前"),
+    "on_trial": Text("on trial", "灰度中"),
+    "trial_n": Text("Version {n} is on trial", "版本 {n} 正在灰度"),
+    "trial_text": Text(
+        "On trial with {who}; the others have version {present}. To edit the item, promote or"
+        " abandon this version first.",
         "灰度范围：{who}；其余程序使用版本 {present}。要编辑该配置项，请先全量发布或放弃此版本。",
     ),
-    "trial_with": ("on trial with {who}", "灰度范围：{who}"),
-    "trial_first": (
-        (
-            "Version {n} of {name} is on trial with some programs. Promote or abandon it on the "
-            "page of the item, then edit."
-        ),
+    "trial_with": Text("on trial with {who}", "灰度范围：{who}"),
+    "trial_first": Text(
+        "Version {n} of {name} is on trial with some programs. Promote or abandon it on the "
+        "page of the item, then edit.",
         "{name} 的版本 {n} 正在部分程序中灰度。请先在配置项页面全量发布或放弃它，再编辑。",
     ),
-    "trial_ends": ("This ends the trial.", "灰度随之结束。"),
-    "trial_everybody": (
+    "trial_ends": Text("This ends the trial.", "灰度随之结束。"),
+    "trial_everybody": Text(
         "that would be every program: choose fewer, or publish to all",
         "这将是全部程序：请缩小范围，或发布到全部程序",
     ),
-    "promote": ("Promote", "全量发布"),
-    "abandon": ("Abandon", "放弃"),
-    "promote_ask": (
-        "Publish version {n} of {name} to all programs?",
-        "将 {name} 的版本 {n} 发布到全部程序？",
+    "promote": Text("Promote", "全量发布"),
+    "abandon": Text("Abandon", "放弃"),
+    "promote_ask": Text(
+        "Publish version {n} of {name} to all programs?", "将 {name} 的版本 {n} 发布到全部程序？"
     ),
-    "abandon_ask": (
+    "abandon_ask": Text(
         "End the trial? Programs that run with version {n} of {name} go back to version {present}.",
         "结束灰度？使用 {name} 版本 {n} 的程序将回到版本 {present}。",
     ),
-    "promoted_n": ("promoted version {n}", "全量发布版本 {n}"),
-    "abandoned_n": ("abandoned version {n}", "放弃版本 {n}"),
-    "share": ("Share in %", "比例（%）"),
-    "share_change": ("Change the share", "更改比例"),
-    "share_wrong": ("a share is a whole number from 1 to 100", "比例是 1 到 100 的整数"),
-    "publish_to": ("Publish to", "发布到"),
-    "publish_all": ("all programs", "全部程序"),
-    "publish_rollout": ("in steps, with automatic rollback", "逐步发布，变差时自动回滚"),
-    "rollout_service": ("Try it first on the service", "先在此服务上试用"),
-    "rollout_proposed": (
+    "promoted_n": Text("promoted version {n}", "全量发布版本 {n}"),
+    "abandoned_n": Text("abandoned version {n}", "放弃版本 {n}"),
+    "share": Text("Share in %", "比例（%）"),
+    "share_change": Text("Change the share", "更改比例"),
+    "share_wrong": Text("a share is a whole number from 1 to 100", "比例是 1 到 100 的整数"),
+    "publish_to": Text("Publish to", "发布到"),
+    "publish_all": Text("all programs", "全部程序"),
+    "publish_rollout": Text("in steps, with automatic rollback", "逐步发布，变差时自动回滚"),
+    "rollout_service": Text("Try it first on the service", "先在此服务上试用"),
+    "rollout_proposed": Text(
         "The change needs approval. After that, start its rollout on the page of {name}.",
         "该变更需要审批。批准后，请在 {name} 的页面上开始灰度发布。",
     ),
-    "publish_some": ("some first, on trial", "先在部分程序中灰度"),
-    "to_all": ("all programs", "全部程序"),
-    "to_share": ("{n} % of the programs", "{n}% 的程序"),
-    "to_zones": (" in zone {names}", "，可用区 {names}"),
-    "to_names": (" named {names}", "，名称 {names}"),
-    "to_labels": (" with {names}", "，标签 {names}"),
-    "zones": ("Zones", "可用区"),
-    "zones_hint": ("any, or: east, west", "不限，或：east, west"),
-    "names": ("Hosts or clients", "主机或客户端"),
-    "names_hint": ("any, or: web-1, web-2", "不限，或：web-1, web-2"),
-    "version_n": ("Version {n}", "版本 {n}"),
-    "version_deleted": ("deleted with version {n}", "已在版本 {n} 删除"),
-    "version_restores": ("version {n} again", "回滚到版本 {n}"),
-    "difference_of": ("From version {old} to version {new}", "从版本 {old} 到版本 {new}"),
-    "difference_binary": (
+    "publish_some": Text("some first, on trial", "先在部分程序中灰度"),
+    "to_all": Text("all programs", "全部程序"),
+    "to_share": Text("{n} % of the programs", "{n}% 的程序"),
+    "to_zones": Text(" in zone {names}", "，可用区 {names}"),
+    "to_names": Text(" named {names}", "，名称 {names}"),
+    "to_labels": Text(" with {names}", "，标签 {names}"),
+    "zones": Text("Zones", "可用区"),
+    "zones_hint": Text("any, or: east, west", "不限，或：east, west"),
+    "names": Text("Hosts or clients", "主机或客户端"),
+    "names_hint": Text("any, or: web-1, web-2", "不限，或：web-1, web-2"),
+    "version_n": Text("Version {n}", "版本 {n}"),
+    "version_deleted": Text("deleted with version {n}", "已在版本 {n} 删除"),
+    "version_restores": Text("version {n} again", "回滚到版本 {n}"),
+    "difference_of": Text("From version {old} to version {new}", "从版本 {old} 到版本 {new}"),
+    "difference_binary": Text(
         "The contents differ. Binary content cannot be compared line by line.",
         "内容不同。二进制内容无法逐行比较。",
     ),
-    "difference_none": ("The contents are the same.", "内容相同。"),
-    "difference_more": ("{n} more lines", "还有 {n} 行"),
-    "content_elsewhere": (
+    "difference_none": Text("The contents are the same.", "内容相同。"),
+    "difference_more": Text("{n} more lines", "还有 {n} 行"),
+    "content_elsewhere": Text(
         "Showing the beginning of {size}. See the raw content for the rest.",
         "仅显示开头，共 {size}。其余见原始内容。",
     ),
-    "content_binary": (
-        "This content is binary and available only in raw form.",
-        "内容不是文本，可获取原始内容。",
+    "content_binary": Text(
+        "This content is binary and available only in raw form.", "内容不是文本，可获取原始内容。"
     ),
-    "raw": ("Raw", "原始内容"),
-    "restore_ask": (
+    "raw": Text("Raw", "原始内容"),
+    "restore_ask": Text(
         "Publish version {n} of {name} again? Subscribed programs apply it immediately.",
         "重新发布 {name} 的版本 {n}？关注它的程序会立即使用。",
     ),
-    "delete_ask": (
-        (
-            "Delete {name}? Programs keep the last value they have; new ones find none. Versions "
-            "stay and can be restored."
-        ),
+    "delete_ask": Text(
+        "Delete {name}? Programs keep the last value they have; new ones find none. Versions "
+        "stay and can be restored.",
         "删除 {name}？运行中的程序保留最后的值，新启动的程序将找不到它。各版本仍保留，可以回滚。",
     ),
-    "review": ("Check and show the difference", "检查并显示差异"),
-    "publish": ("Publish", "发布"),
-    "review_same": ("No changes.", "没有任何更改。"),
-    "review_meanwhile": (
-        (
-            "{who} published version {n} while you were editing. The diff is against that "
-            "version: lines shown as removed are missing from your text."
-        ),
+    "review": Text("Check and show the difference", "检查并显示差异"),
+    "publish": Text("Publish", "发布"),
+    "review_same": Text("No changes.", "没有任何更改。"),
+    "review_meanwhile": Text(
+        "{who} published version {n} while you were editing. The diff is against that "
+        "version: lines shown as removed are missing from your text.",
         "你开始编辑后，{who} 发布了版本 {n}。差异以该版本为准：其中被删除的内容不在你的文本中。",
     ),
-    "review_deleted": (
+    "review_deleted": Text(
         "The item was deleted while you were editing. Publishing recreates it.",
         "你开始编辑后，该配置项已被删除。发布将重新创建它。",
     ),
-    "review_again": (
+    "review_again": Text(
         "the text was changed after the difference was shown: review it again",
         "显示差异后文本又有更改：请重新查看差异",
     ),
-    "proposals": ("Awaiting approval", "等待批准"),
-    "why_proposal": (
+    "proposals": Text("Awaiting approval", "等待批准"),
+    "why_proposal": Text(
         "A change of {name} in {namespace} awaits approval",
         "{namespace} 中 {name} 的变更申请等待批准",
     ),
-    "proposal_n": ("Proposal {n}", "变更申请 {n}"),
-    "proposal_by": ("by {who}", "申请人：{who}"),
-    "proposal_delete": ("deletes the item", "删除该配置项"),
-    "proposal_new": ("Not published yet.", "尚未发布。"),
-    "approved_by": ("approved by {who}", "批准者：{who}"),
-    "approve": ("Approve", "批准"),
-    "withdraw": ("Withdraw", "撤回"),
-    "refuse": ("Refuse", "拒绝"),
-    "approve_ask": (
+    "proposal_n": Text("Proposal {n}", "变更申请 {n}"),
+    "proposal_by": Text("by {who}", "申请人：{who}"),
+    "proposal_delete": Text("deletes the item", "删除该配置项"),
+    "proposal_new": Text("Not published yet.", "尚未发布。"),
+    "approved_by": Text("approved by {who}", "批准者：{who}"),
+    "approve": Text("Approve", "批准"),
+    "withdraw": Text("Withdraw", "撤回"),
+    "refuse": Text("Refuse", "拒绝"),
+    "approve_ask": Text(
         "Publish this version of {name}? Subscribed programs apply it immediately.",
         "发布 {name} 的这个版本？关注它的程序会立即使用。",
     ),
-    "refuse_ask": ("Discard this proposal for {name}?", "放弃对 {name} 的这个变更申请？"),
-    "did_config_propose": (
-        "Proposed: somebody else has to approve {name}",
-        "已提交变更申请：{name} 须由他人批准",
+    "refuse_ask": Text("Discard this proposal for {name}?", "放弃对 {name} 的这个变更申请？"),
+    "did_config_propose": Text(
+        "Proposed: somebody else has to approve {name}", "已提交变更申请：{name} 须由他人批准"
     ),
-    "did_config_refuse": ("The proposal for {name} is refused", "对 {name} 的变更申请已拒绝"),
-    "secret_item": ("secret", "密文"),
-    "secret_hidden": (
+    "did_config_refuse": Text("The proposal for {name} is refused", "对 {name} 的变更申请已拒绝"),
+    "secret_item": Text("secret", "密文"),
+    "secret_hidden": Text(
         "The content is secret. Viewing it is recorded in the audit log.",
         "内容是密文。查看者会记入审计。",
     ),
-    "secret_show": ("Show it", "显示"),
-    "secret_compared": (
-        "The content is secret: no difference is shown.",
-        "内容是密文：不显示差异。",
+    "secret_show": Text("Show it", "显示"),
+    "secret_compared": Text(
+        "The content is secret: no difference is shown.", "内容是密文：不显示差异。"
     ),
-    "secret_edit": (
+    "secret_edit": Text(
         "The content is secret and not shown here: enter the complete new content.",
         "内容是密文，此处不显示：请重新填写全部内容。",
     ),
-    "secret_begin": (
+    "secret_begin": Text(
         "Secret: kept encrypted and shown only on request, also in later versions",
         "密文：加密保存，仅在请求时显示，对以后的版本也有效",
     ),
-    "secret_end": (
+    "secret_end": Text(
         "No longer secret: everybody with config-read sees it",
         "不再是密文：有 config-read 权限的人都能看到",
     ),
-    "somebody": ("Somebody", "有人"),
-    "did_config_publish": ("{name} is at version {n}", "{name} 已是版本 {n}"),
-    "did_config_trial": (
-        "Version {n} of {name} is on trial with {who}",
-        "{name} 的版本 {n} 正在灰度，范围：{who}",
+    "somebody": Text("Somebody", "有人"),
+    "did_config_publish": Text("{name} is at version {n}", "{name} 已是版本 {n}"),
+    "did_config_trial": Text(
+        "Version {n} of {name} is on trial with {who}", "{name} 的版本 {n} 正在灰度，范围：{who}"
     ),
-    "did_config_delete": ("{name} is deleted", "{name} 已删除"),
-    "done_config_publish": ("Publish {service}", "发布 {service}"),
-    "done_config_restore": ("Restore {service}", "回滚 {service}"),
-    "done_config_promote": ("Promote the trial of {service}", "全量发布 {service} 的灰度版本"),
-    "done_config_abandon": ("Abandon the trial of {service}", "放弃 {service} 的灰度版本"),
-    "done_config_share": ("Change the share of {service} on trial", "更改 {service} 的灰度比例"),
-    "done_config_approve": ("Approve a change of {service}", "批准 {service} 的更改"),
-    "done_config_refuse": ("Refuse a change of {service}", "拒绝 {service} 的更改"),
-    "done_config_decide": ("Decide on a change of {service}", "决定 {service} 的更改"),
-    "done_propose_config": ("Propose {name}", "申请变更 {name}"),
-    "done_approve_config": ("Approve a change of {name}", "批准 {name} 的更改"),
-    "done_refuse_config": ("Refuse a change of {name}", "拒绝 {name} 的更改"),
-    "done_config_reveal": ("Show the secret {service}", "查看密文 {service}"),
-    "done_config_delete": ("Delete {service}", "删除 {service}"),
-    "done_config_review": ("Compare {service}", "比较 {service}"),
-    "done_rotate_key_config": ("Re-encrypt secret configuration", "重新加密密文配置"),
-    "done_publish_config": ("Publish {name}", "发布 {name}"),
-    "done_delete_config": ("Delete {name}", "删除 {name}"),
-    "done_read_config": ("Read {name}", "读取 {name}"),
-    "done_list_config": ("List configuration", "列出配置"),
+    "did_config_delete": Text("{name} is deleted", "{name} 已删除"),
+    "done_config_publish": Text("Publish {service}", "发布 {service}"),
+    "done_config_restore": Text("Restore {service}", "回滚 {service}"),
+    "done_config_promote": Text("Promote the trial of {service}", "全量发布 {service} 的灰度版本"),
+    "done_config_abandon": Text("Abandon the trial of {service}", "放弃 {service} 的灰度版本"),
+    "done_config_share": Text(
+        "Change the share of {service} on trial", "更改 {service} 的灰度比例"
+    ),
+    "done_config_approve": Text("Approve a change of {service}", "批准 {service} 的更改"),
+    "done_config_refuse": Text("Refuse a change of {service}", "拒绝 {service} 的更改"),
+    "done_config_decide": Text("Decide on a change of {service}", "决定 {service} 的更改"),
+    "done_propose_config": Text("Propose {name}", "申请变更 {name}"),
+    "done_approve_config": Text("Approve a change of {name}", "批准 {name} 的更改"),
+    "done_refuse_config": Text("Refuse a change of {name}", "拒绝 {name} 的更改"),
+    "done_config_reveal": Text("Show the secret {service}", "查看密文 {service}"),
+    "done_config_delete": Text("Delete {service}", "删除 {service}"),
+    "done_config_review": Text("Compare {service}", "比较 {service}"),
+    "done_rotate_key_config": Text("Re-encrypt secret configuration", "重新加密密文配置"),
+    "done_publish_config": Text("Publish {name}", "发布 {name}"),
+    "done_delete_config": Text("Delete {name}", "删除 {name}"),
+    "done_read_config": Text("Read {name}", "读取 {name}"),
+    "done_list_config": Text("List configuration", "列出配置"),
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import groupby
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList
@@ -44,7 +45,7 @@ def _drawn(
         }
         if before and before.calls:
             times = sorted({point.time_ms for each in calls.series for point in each.points})
-            named[("baseline", "基线")[language]] = [(each, usual) for each in times]
+            named[Text("baseline", "基线")[language]] = [(each, usual) for each in times]
         return named
 
     moves = [next(alike) for _, alike in groupby(rollout.events, lambda each: each.percent)][1:]

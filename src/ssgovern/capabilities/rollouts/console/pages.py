@@ -8,6 +8,7 @@ from functools import partial
 from markupsafe import Markup
 from starlette.responses import Response
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rollouts import bodies, wording
 from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
@@ -251,7 +252,7 @@ async def _admit(site: Site, call: ConsoleCall) -> Response:
     rollout = await operations_for(site, call.scope).command(key_of(call), asked)
     call.queries.forget(("rollout", rollout.key))
     note_changed(call.scope, [(version, "kept out", "admitted")])
-    return action_response((f"{version} is let in", f"已放行 {version}")[_language(call)])
+    return action_response(Text(f"{version} is let in", f"已放行 {version}")[_language(call)])
 
 
 def _told(call: ConsoleCall, rollout: Rollout) -> Response:

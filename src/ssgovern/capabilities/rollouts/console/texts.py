@@ -2,128 +2,123 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
+
 _DONE = {
-    "start": ("started a rollout of {name}", "开始发布 {name}"),
-    "approve": ("approved the rollout of {name}", "批准了 {name} 的发布"),
-    "promote": ("promoted the rollout of {name}", "推进了 {name} 的发布"),
-    "hold": ("put the rollout of {name} on hold", "暂停了 {name} 的发布"),
-    "abort": ("rolled back the rollout of {name}", "回滚了 {name} 的发布"),
-    "admit": ("let in a rolled-back version of {name}", "放行了 {name} 已回滚的版本"),
+    "start": Text("started a rollout of {name}", "开始发布 {name}"),
+    "approve": Text("approved the rollout of {name}", "批准了 {name} 的发布"),
+    "promote": Text("promoted the rollout of {name}", "推进了 {name} 的发布"),
+    "hold": Text("put the rollout of {name} on hold", "暂停了 {name} 的发布"),
+    "abort": Text("rolled back the rollout of {name}", "回滚了 {name} 的发布"),
+    "admit": Text("let in a rolled-back version of {name}", "放行了 {name} 已回滚的版本"),
 }
 
 TEXTS = {
-    "rollouts": ("Rollouts", "灰度发布"),
-    "rollouts_text": (
+    "rollouts": Text("Rollouts", "灰度发布"),
+    "rollouts_text": Text(
         "Each service's newest rollout of the last seven days. Start one on a service's page.",
         "各服务最近七天内的最新一次灰度发布。请在服务页面中新建。",
     ),
-    "rollouts_list_none": ("No rollouts.", "没有灰度发布。"),
-    "rollouts_waits": ("rollout waits", "灰度发布等待处理"),
-    "rollouts_why_waiting": (
-        "The rollout of {service} is waiting for someone",
-        "{service} 的灰度发布正在等待处理",
+    "rollouts_list_none": Text("No rollouts.", "没有灰度发布。"),
+    "rollouts_waits": Text("rollout waits", "灰度发布等待处理"),
+    "rollouts_why_waiting": Text(
+        "The rollout of {service} is waiting for someone", "{service} 的灰度发布正在等待处理"
     ),
-    "tab_rollouts": ("Rollouts", "灰度发布"),
-    "telemetry_change_rollout": ("Rollout", "灰度发布"),
-    "rollouts_version": ("Version", "版本"),
-    "rollouts_route": ("Route", "路由"),
-    "rollouts_traffic": ("Traffic", "流量"),
-    "rollouts_instances": ("Instances", "实例"),
-    "rollouts_calls": ("Calls", "调用"),
-    "rollouts_failed": ("Failed", "失败"),
-    "rollouts_slow": ("Slow", "慢调用"),
-    "rollouts_approve": ("Approve", "批准"),
-    "rollouts_approve_ask": ("Approve all steps of {title}?", "批准{title}的全部步骤？"),
-    "rollouts_promote": ("Promote", "推进"),
-    "rollouts_promote_ask": (
+    "tab_rollouts": Text("Rollouts", "灰度发布"),
+    "telemetry_change_rollout": Text("Rollout", "灰度发布"),
+    "rollouts_version": Text("Version", "版本"),
+    "rollouts_route": Text("Route", "路由"),
+    "rollouts_traffic": Text("Traffic", "流量"),
+    "rollouts_instances": Text("Instances", "实例"),
+    "rollouts_calls": Text("Calls", "调用"),
+    "rollouts_failed": Text("Failed", "失败"),
+    "rollouts_slow": Text("Slow", "慢调用"),
+    "rollouts_approve": Text("Approve", "批准"),
+    "rollouts_approve_ask": Text("Approve all steps of {title}?", "批准{title}的全部步骤？"),
+    "rollouts_promote": Text("Promote", "推进"),
+    "rollouts_promote_ask": Text(
         "Pass this step of {title}, whatever the counts say?",
         "不论调用统计如何，都通过{title}的这一步？",
     ),
-    "rollouts_resume": ("Resume", "继续"),
-    "rollouts_resume_ask": ("Let {title} go on?", "继续{title}？"),
-    "rollouts_hold": ("Hold", "暂停"),
-    "rollouts_hold_ask": (
+    "rollouts_resume": Text("Resume", "继续"),
+    "rollouts_resume_ask": Text("Let {title} go on?", "继续{title}？"),
+    "rollouts_hold": Text("Hold", "暂停"),
+    "rollouts_hold_ask": Text(
         "Keep {title} at this step? The judge can still roll it back.",
         "让{title}停在这一步？评判仍可能将其回滚。",
     ),
-    "rollouts_abort": ("Abort", "中止"),
-    "rollouts_abort_ask": (
+    "rollouts_abort": Text("Abort", "中止"),
+    "rollouts_abort_ask": Text(
         "Abort {title}, and return all traffic to the old version?",
         "中止{title}，并把全部流量切回旧版本？",
     ),
-    "rollouts_kept_out": ("Kept out", "已拦下"),
-    "rollouts_admit": ("Let in", "放行"),
-    "rollouts_admit_ask": (
+    "rollouts_kept_out": Text("Kept out", "已拦下"),
+    "rollouts_admit": Text("Let in", "放行"),
+    "rollouts_admit_ask": Text(
         "Give {title} its full share of the calls, without a judge?",
         "不经评判，让 {title} 获得全部应得的调用？",
     ),
-    "rollouts_history": ("History", "历史"),
-    "rollouts_none": ("This service has had no rollout.", "该服务还没有灰度发布记录。"),
-    "rollouts_new": ("New rollout", "新建灰度发布"),
-    "rollouts_new_text": (
-        (
-            "Start it first, and then the new instances. It moves the traffic in steps, and takes "
-            "it back if the new version is worse."
-        ),
+    "rollouts_history": Text("History", "历史"),
+    "rollouts_none": Text("This service has had no rollout.", "该服务还没有灰度发布记录。"),
+    "rollouts_new": Text("New rollout", "新建灰度发布"),
+    "rollouts_new_text": Text(
+        "Start it first, and then the new instances. It moves the traffic in steps, and takes "
+        "it back if the new version is worse.",
         "先开始发布，再启动新实例。发布会逐步切换流量；若新版本更差，则自动回滚。",
     ),
-    "rollouts_to": ("New version", "新版本"),
-    "rollouts_to_help": (
+    "rollouts_to": Text("New version", "新版本"),
+    "rollouts_to_help": Text(
         "The version that the new instances register with, such as v2. They need not run yet.",
         "新实例注册时使用的版本，例如 v2。新实例此时可以尚未启动。",
     ),
-    "rollouts_steps": ("Steps", "步骤"),
-    "rollouts_steps_help": (
-        (
-            "Rising shares of the traffic; 100% follows. The word confirm waits for a person, and "
-            "alone it makes a blue-green release."
-        ),
+    "rollouts_steps": Text("Steps", "步骤"),
+    "rollouts_steps_help": Text(
+        "Rising shares of the traffic; 100% follows. The word confirm waits for a person, and "
+        "alone it makes a blue-green release.",
         "逐步增大的流量比例，最后自动到 100%。confirm 表示等待人工确认；只写 confirm 即蓝绿发布。",
     ),
-    "rollouts_judging": ("Judging", "评判"),
-    "rollouts_step_s": ("Shortest step", "每步最短时长"),
-    "rollouts_step_s_help": (
-        "With a unit, from 20s. Default: 2m.",
-        "须带单位，至少 20s。默认 2m。",
+    "rollouts_judging": Text("Judging", "评判"),
+    "rollouts_step_s": Text("Shortest step", "每步最短时长"),
+    "rollouts_step_s_help": Text(
+        "With a unit, from 20s. Default: 2m.", "须带单位，至少 20s。默认 2m。"
     ),
-    "rollouts_fail_on": ("Alarms", "告警"),
-    "rollouts_fail_on_help": (
+    "rollouts_fail_on": Text("Alarms", "告警"),
+    "rollouts_fail_on_help": Text(
         "If an alarm with one of these names fires, the rollout is rolled back.",
         "这些名称的告警触发时，发布会回滚。",
     ),
-    "rollouts_ignore": ("Expected changes", "预期内的变化"),
-    "rollouts_ignore_help": (
+    "rollouts_ignore": Text("Expected changes", "预期内的变化"),
+    "rollouts_ignore_help": Text(
         "Signs that this release changes on purpose, which then cause no rollback.",
         "本次发布有意改变的迹象，它们不会导致回滚。",
     ),
-    "rollouts_sticky": ("Sticky key", "分流键"),
-    "rollouts_sticky_help": (
-        "Requests with the same value stay with one version.",
-        "值相同的请求固定使用同一版本。",
+    "rollouts_sticky": Text("Sticky key", "分流键"),
+    "rollouts_sticky_help": Text(
+        "Requests with the same value stay with one version.", "值相同的请求固定使用同一版本。"
     ),
-    "rollouts_weights": ("Instance weights", "实例权重"),
-    "rollouts_weights_help": (
+    "rollouts_weights": Text("Instance weights", "实例权重"),
+    "rollouts_weights_help": Text(
         "Also changes the weights in steps, for callers that obey no rules.",
         "同时逐步调整实例权重，适用于不遵循规则的调用方。",
     ),
-    "rollouts_no_cookie": ("No cookie for browsers", "不为浏览器设置 Cookie"),
-    "rollouts_no_cookie_help": (
+    "rollouts_no_cookie": Text("No cookie for browsers", "不为浏览器设置 Cookie"),
+    "rollouts_no_cookie_help": Text(
         "A page and its scripts may then come from different versions.",
         "这样页面和它的脚本可能来自不同的版本。",
     ),
-    "rollouts_deployments": ("Deployments", "部署"),
-    "rollouts_why_worse": (
+    "rollouts_deployments": Text("Deployments", "部署"),
+    "rollouts_why_worse": Text(
         "{service} has been worse since version {new} started",
         "{service} 在版本 {new} 启动后变差了",
     ),
-    "rollouts_of_config": ("Configuration", "配置"),
-    "rollouts_config": ("Configuration item", "配置项"),
-    "rollouts_config_help": (
+    "rollouts_of_config": Text("Configuration", "配置"),
+    "rollouts_config": Text("Configuration item", "配置项"),
+    "rollouts_config_help": Text(
         "Instead of a new version: an item that has a version on trial.",
         "与新版本二选一：一个有灰度版本的配置项。",
     ),
-    "rollouts_start": ("Start the rollout", "开始发布"),
-    "done_rollouts_api": ("started or steered a rollout", "开始或操作了一次发布"),
+    "rollouts_start": Text("Start the rollout", "开始发布"),
+    "done_rollouts_api": Text("started or steered a rollout", "开始或操作了一次发布"),
     **{f"done_{verb}_rollouts": texts for verb, texts in _DONE.items()},
     **{
         f"done_rollouts_{verb}": (en.replace("name", "service"), zh.replace("name", "service"))

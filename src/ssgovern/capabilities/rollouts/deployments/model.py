@@ -4,23 +4,24 @@ from __future__ import annotations
 
 from pydantic import Field
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rollouts.judging.tally import Record
 from ssgovern.model import ServiceKey
 
 JUDGING, NO_WORSE, WORSE, NOT_JUDGED = "judging", "no-worse", "worse", "not-judged"
 BY_ROLLOUT = "rollout"
 _VERDICTS = {
-    JUDGING: ("being judged", "评判中"),
-    NO_WORSE: ("no worse", "没有变差"),
-    WORSE: ("worse", "变差了"),
-    NOT_JUDGED: ("not judged", "未经评判"),
-    BY_ROLLOUT: ("its rollout judges it", "由其灰度发布评判"),
+    JUDGING: Text("being judged", "评判中"),
+    NO_WORSE: Text("no worse", "没有变差"),
+    WORSE: Text("worse", "变差了"),
+    NOT_JUDGED: Text("not judged", "未经评判"),
+    BY_ROLLOUT: Text("its rollout judges it", "由其灰度发布评判"),
 }
 REASONS = {
-    "no-baseline": ("the service had hardly any calls before", "该服务此前几乎没有调用"),
-    "few-calls": ("too few calls came for a decision", "调用太少，不足以判定"),
-    "no-counts": ("call counts were unavailable", "读不到调用统计"),
-    "no-change": ("the registry saw no change of version", "注册中心没有看到版本变化"),
+    "no-baseline": Text("the service had hardly any calls before", "该服务此前几乎没有调用"),
+    "few-calls": Text("too few calls came for a decision", "调用太少，不足以判定"),
+    "no-counts": Text("call counts were unavailable", "读不到调用统计"),
+    "no-change": Text("the registry saw no change of version", "注册中心没有看到版本变化"),
 }
 
 
@@ -38,7 +39,7 @@ class Deployment(Record):
     def sentence(self, language: int = 0) -> str:
         """Word the verdict."""
         parts = _VERDICTS[self.verdict][language], self.detail[language]
-        return (": ", "：")[language].join(filter(None, parts))
+        return Text(": ", "：")[language].join(filter(None, parts))
 
 
 class Deployments(Record):

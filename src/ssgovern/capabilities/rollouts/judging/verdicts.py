@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.judging import signs
 from ssgovern.capabilities.rollouts.judging.tally import CallSum, RouteSum
@@ -16,73 +17,66 @@ _SHOWN_MAX, _NAMED_MAX = 5, 10
 _HARDLY_CALLS = 10
 """With fewer calls to a route, the new version could fail a third of them unnoticed."""
 _TEXTS = {
-    "alarms": (
+    "alarms": Text(
         "These alarms of the service began during the rollout: {}.",
         "该服务的以下告警是在发布期间开始的：{}。",
     ),
-    "serving": (
+    "serving": Text(
         "Deploy {old} again, or a fix. It gets the calls as soon as an instance is healthy.",
         "请重新部署 {old} 或部署修复版本。它一有健康实例就会接管调用。",
     ),
-    "unseen": (
+    "unseen": Text(
         "These routes were not judged, because {new} received too few calls on them: {detail}.",
         "以下路由未经评判，因为 {new} 收到的调用太少：{detail}。",
     ),
-    "route": (
-        "{name} ({new} calls; the old version had {old})",
-        "{name}（{new} 次调用，旧版本 {old} 次）",
+    "route": Text(
+        "{name} ({new} calls; the old version had {old})", "{name}（{new} 次调用，旧版本 {old} 次）"
     ),
-    "more": ("and {} more", "等另外 {} 个"),
-    "no-routes": (
-        (
-            "Single routes and methods were not judged, because the call counts do not name "
-            "them. A fault on one route shows only if it changes the totals."
-        ),
+    "more": Text("and {} more", "等另外 {} 个"),
+    "no-routes": Text(
+        "Single routes and methods were not judged, because the call counts do not name "
+        "them. A fault on one route shows only if it changes the totals.",
         "单个路由和方法未经评判，因为统计数据没有区分它们。单个路由的故障只有在影响总数时才会被发现。",
     ),
-    "many-routes": (
+    "many-routes": Text(
         "The service has too many routes, so some were judged only as part of the totals.",
         "该服务的路由太多，其中一些只作为总数的一部分得到评判。",
     ),
-    "only-logs": (
+    "only-logs": Text(
         "No calls or consumer spans were counted, so {new} was judged only by its errors.",
         "没有统计到调用或消费者 span，因此只按错误评判了 {new}。",
     ),
-    "worse": (
+    "worse": Text(
         "{new} looked worse, but not clearly enough for a rollback: {detail}.",
         "{new} 看起来更差，但还不足以回滚：{detail}。",
     ),
-    "struck": (
+    "struck": Text(
         "{new} failed a step once before it was promoted ({detail}).",
         "{new} 在全量之前曾有一步未通过（{detail}）。",
     ),
-    "event": (
+    "event": Text(
         "{sign}{place}, {new.bad} in {new.calls} calls (old version: {old.bad} in {old.calls})",
         "{sign}{place}，{new.calls} 次调用中 {new.bad} 次，旧版本 {old.calls} 次中 {old.bad} 次",
     ),
-    "place": (" on {}", "（{}）"),
-    "ignored": (
+    "place": Text(" on {}", "（{}）"),
+    "ignored": Text(
         "These signs were turned off with --ignore: {detail}.",
         "以下迹象已用 --ignore 关闭：{detail}。",
     ),
-    "forced": (
+    "forced": Text(
         "A person promoted it, so not every step was judged to its end.",
         "有人手动推进了发布，因此并非每一步都评判完毕。",
     ),
-    "at-start": (
+    "at-start": Text(
         "Values that a program reads only when it starts were not tried.",
         "程序只在启动时读取的值没有得到试用。",
     ),
-    "never": (
-        (
-            "A rollout never checks response bodies, the content and duration of streams and "
-            "WebSockets, the load on dependencies or their 4xx answers, or effects on the "
-            "callers of {service}."
-        ),
-        (
-            "发布从不检查响应体、流和 WebSocket 的内容与持续时间、依赖方的负载及其 4xx 应答，"
-            "以及对 {service} 调用方的影响。"
-        ),
+    "never": Text(
+        "A rollout never checks response bodies, the content and duration of streams and "
+        "WebSockets, the load on dependencies or their 4xx answers, or effects on the "
+        "callers of {service}.",
+        "发布从不检查响应体、流和 WebSocket 的内容与持续时间、依赖方的负载及其 4xx 应答，"
+        "以及对 {service} 调用方的影响。",
     ),
 }
 
@@ -122,7 +116,7 @@ def _notes(rollout: Rollout, language: int) -> list[str]:
         return [_sentence(wording.stop_them(rollout, language), language)] if is_running else []
     if wording.why_unjudged(rollout) and not rollout.tally.new.calls:
         return []
-    tally, comma = rollout.tally, (", ", "，")[language]
+    tally, comma = rollout.tally, Text(", ", "，")[language]
     unseen = [
         _TEXTS["route"][language].format(name=e.name, new=e.new.calls, old=e.old.calls)
         for e in sorted(_routes(rollout), key=lambda each: (each.new.calls, -each.old.calls))
@@ -178,7 +172,7 @@ def _worse(rollout: Rollout, language: int) -> Iterator[str]:
 
 def _listed(items: list[str], language: int) -> str:
     more = [_TEXTS["more"][language].format(len(items) - _NAMED_MAX)] * (len(items) > _NAMED_MAX)
-    return ("; ", "；")[language].join([*items[:_NAMED_MAX], *more])
+    return Text("; ", "；")[language].join([*items[:_NAMED_MAX], *more])
 
 
 def _sentence(text: str, language: int) -> str:

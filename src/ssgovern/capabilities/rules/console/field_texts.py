@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rules.console.fields import FORMS
 from ssgovern.sdk.rules.language.fields import field_at
 
 _FIELDS: dict[str, tuple[str, ...]] = {
     # The inputs that differ from a declared field, as NAME or KIND_NAME: their label and help.
     "entry_path": (
-        *("Paths", "路径"),
+        *Text("Paths", "路径"),
         "As clients request them. /orders/* matches everything below /orders/. Empty: all paths.",
         "客户端请求的路径。/orders/* 匹配 /orders/ 下的所有路径。留空表示全部路径。",
     ),
     "route_headers": (
-        *("Headers", "请求头"),
+        *Text("Headers", "请求头"),
         (
             "Only requests with these headers, as name=value. Other requests still reach every "
             "version, until you add a second split for them."
@@ -27,17 +28,17 @@ _FIELDS: dict[str, tuple[str, ...]] = {
     ),
     "version": ("Version", "目标版本", "The version to send calls to.", "调用要发往的版本。"),
     "percent": (
-        *("Share of the calls", "流量比例"),
+        *Text("Share of the calls", "流量比例"),
         "In percent, such as 10. Empty: all calls.",
         "百分比，例如 10。留空表示全部调用。",
     ),
     "rest": (
-        *("Version for the remaining calls", "其余流量的版本"),
+        *Text("Version for the remaining calls", "其余流量的版本"),
         "Empty: the other running versions.",
         "留空表示其他运行中的版本。",
     ),
     "retries": (
-        *("Retries", "重试次数"),
+        *Text("Retries", "重试次数"),
         "After the first attempt, from 0 to 9. Empty: one.",
         "不含首次尝试，0 到 9。留空表示 1 次。",
     ),
@@ -49,42 +50,42 @@ _FIELDS: dict[str, tuple[str, ...]] = {
     ),
 }
 _GROUPS = {
-    "requests": ("Requests", "请求范围"),
-    "more": ("Further fields", "其他字段"),
-    "about": ("Details", "其他信息"),
-    "routing": ("Routing", "路由选项"),
-    "retrying": ("Retrying", "重试选项"),
-    "balancing": ("Load balancing", "负载均衡"),
-    "bursts": ("Bursts and concurrency", "突发与并发"),
-    "failures": ("Failures", "失败判定"),
-    "instead": ("Fallback", "降级"),
-    "automatic": ("Fallback and automation", "降级与自动开启"),
-    "members": ("Members", "成员"),
-    "condition": ("Condition", "触发条件"),
-    "messages": ("Messages", "通知"),
-    "access": ("Access", "访问控制"),
-    "forwarding": ("Forwarding", "转发"),
+    "requests": Text("Requests", "请求范围"),
+    "more": Text("Further fields", "其他字段"),
+    "about": Text("Details", "其他信息"),
+    "routing": Text("Routing", "路由选项"),
+    "retrying": Text("Retrying", "重试选项"),
+    "balancing": Text("Load balancing", "负载均衡"),
+    "bursts": Text("Bursts and concurrency", "突发与并发"),
+    "failures": Text("Failures", "失败判定"),
+    "instead": Text("Fallback", "降级"),
+    "automatic": Text("Fallback and automation", "降级与自动开启"),
+    "members": Text("Members", "成员"),
+    "condition": Text("Condition", "触发条件"),
+    "messages": Text("Messages", "通知"),
+    "access": Text("Access", "访问控制"),
+    "forwarding": Text("Forwarding", "转发"),
 }
 _CHOICES = {
-    "any": ("use any instance", "使用任意实例"),
-    "fail": ("fail the call", "调用失败"),
-    "baseline": ("use instances in no lane", "使用不在泳道中的实例"),
-    "least-loaded": ("least loaded", "最小负载"),
-    "weighted-random": ("random, by weight", "加权随机"),
-    "round-robin": ("round robin", "轮询"),
-    "hash": ("hash", "哈希"),
-    "callee": ("the service", "被调服务"),
-    "caller": ("its callers", "调用方"),
-    "gateway": ("gateways", "网关"),
-    "service": ("service", "服务"),
-    "method": ("route", "接口"),
-    "route": ("route", "接口"),
-    "version": ("version", "版本"),
-    "instance": ("instance", "实例"),
-    "machine": ("machine", "机器"),
-    "info": ("info", "提示"),
-    "warning": ("warning", "警告"),
-    "critical": ("critical", "严重"),
+    "any": Text("use any instance", "使用任意实例"),
+    "fail": Text("fail the call", "调用失败"),
+    "baseline": Text("use instances in no lane", "使用不在泳道中的实例"),
+    "least-loaded": Text("least loaded", "最小负载"),
+    "weighted-random": Text("random, by weight", "加权随机"),
+    "round-robin": Text("round robin", "轮询"),
+    "hash": Text("hash", "哈希"),
+    "callee": Text("the service", "被调服务"),
+    "caller": Text("its callers", "调用方"),
+    "gateway": Text("gateways", "网关"),
+    "service": Text("service", "服务"),
+    "method": Text("route", "接口"),
+    "route": Text("route", "接口"),
+    "version": Text("version", "版本"),
+    "instance": Text("instance", "实例"),
+    "machine": Text("machine", "机器"),
+    "info": Text("info", "提示"),
+    "warning": Text("warning", "警告"),
+    "critical": Text("critical", "严重"),
 }
 
 
@@ -97,7 +98,7 @@ def _texts_of(kind: str) -> Iterator[tuple[str, tuple[str, str]]]:
                 yield f"rules_{what}_{kind}_{each.name}", (pair[0], pair[1])
 
 
-TEXTS: dict[str, tuple[str, str]] = {
+TEXTS = {
     **{key: texts for kind in FORMS for key, texts in _texts_of(kind)},
     **{f"rules_group_{name}": each for name, each in _GROUPS.items()},
     **{f"rules_choice_{name}": each for name, each in _CHOICES.items()},

@@ -9,62 +9,67 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.language import alarm_conditions, model
 from ssgovern.sdk.rules.language.values import pause, share
 
 _BORDER = re.compile(r"(?<=[一-鿿])(?=[!-~])|(?<=[!-~])(?=[一-鿿])")
 _UNITS = ((86_400, "d", "天"), (3_600, "h", "小时"), (60, "min", "分钟"), (1, "s", "秒"))
-_PERIODS = {1: ("a second", "每秒"), 60: ("a minute", "每分钟"), 3_600: ("an hour", "每小时")}
+_PERIODS = {
+    1: Text("a second", "每秒"),
+    60: Text("a minute", "每分钟"),
+    3_600: Text("an hour", "每小时"),
+}
 _KEYS = {
-    "caller": ("calling service", "调用方服务"),
-    "ip": ("client address", "客户端地址"),
-    "path": ("path", "路径"),
-    "lane": ("lane", "泳道"),
-    "header": ("value of the header {}", "请求头 {} 的值"),
-    "query": ("value of the parameter {}", "查询参数 {} 的值"),
-    "cookie": ("value of the cookie {}", "Cookie {} 的值"),
+    "caller": Text("calling service", "调用方服务"),
+    "ip": Text("client address", "客户端地址"),
+    "path": Text("path", "路径"),
+    "lane": Text("lane", "泳道"),
+    "header": Text("value of the header {}", "请求头 {} 的值"),
+    "query": Text("value of the parameter {}", "查询参数 {} 的值"),
+    "cookie": Text("value of the cookie {}", "Cookie {} 的值"),
 }
 _ENFORCERS = {
-    "callee": ("process", "进程"),
-    "caller": ("caller", "调用方进程"),
-    "gateway": ("gateway", "网关"),
+    "callee": Text("process", "进程"),
+    "caller": Text("caller", "调用方进程"),
+    "gateway": Text("gateway", "网关"),
 }
 _SUBJECTS = {"route": "接口", "version": "版本", "instance": "实例", "machine": "机器"}
 _STRATEGIES = {
-    "weighted-random": ("choose instances at random, by weight", "按权重随机选择实例"),
-    "round-robin": ("choose instances in turn", "轮询选择实例"),
+    "weighted-random": Text("choose instances at random, by weight", "按权重随机选择实例"),
+    "round-robin": Text("choose instances in turn", "轮询选择实例"),
 }
 _BROKEN = {
-    "instance": ("an instance", "某个实例"),
-    "method": ("a route", "某个接口"),
-    "service": ("the service", "该服务"),
+    "instance": Text("an instance", "某个实例"),
+    "method": Text("a route", "某个接口"),
+    "service": Text("the service", "该服务"),
 }
 METRIC_WORDS = {
-    "error-ratio": ("the share of failed calls", "错误率"),
-    "refused-ratio": ("the share of refused calls", "拒绝率"),
-    "p50": ("the median latency", "延迟中位数"),
-    "p95": ("the p95 latency", "p95 延迟"),
-    "p99": ("the p99 latency", "p99 延迟"),
-    "rate": ("the number of calls a second", "每秒调用数"),
-    "instances": ("the number of available instances", "可用实例数"),
-    "open-breakers": ("the number of open breakers", "熔断数"),
-    "stuck-transactions": ("the number of stuck transactions", "卡住的事务数"),
-    "error-logs": ("the number of error lines a minute", "每分钟错误日志数"),
-    "cpu": ("the processor use", "CPU 使用率"),
-    "memory": ("the memory use of a machine", "机器内存使用率"),
-    "disk": ("the disk use", "磁盘使用率"),
-    "load": ("the use of the concurrency limit", "并发负载"),
-    "gc-time": ("the time in garbage collection", "GC 时间占比"),
-    "gc-pause": ("the garbage collection pause", "GC 停顿"),
-    "loop-lag": ("the event loop lag", "事件循环延迟"),
-    "link-age": ("the age of a site's copies", "距上次站点同步的时间"),
-    "process-memory": ("the memory of a process", "进程内存"),
-    "heap": ("the heap", "堆内存"),
-    "network": ("the network traffic", "网络流量"),
-    "disk-io": ("the disk traffic", "磁盘读写"),
-    "counter": ("a counter of the application", "应用的计数器"),
-    "gauge": ("a gauge of the application", "应用的仪表"),
-    "histogram": ("a histogram of the application", "应用的直方图"),
+    "error-ratio": Text("the share of failed calls", "错误率"),
+    "refused-ratio": Text("the share of refused calls", "拒绝率"),
+    "p50": Text("the median latency", "延迟中位数"),
+    "p95": Text("the p95 latency", "p95 延迟"),
+    "p99": Text("the p99 latency", "p99 延迟"),
+    "rate": Text("the number of calls a second", "每秒调用数"),
+    "instances": Text("the number of available instances", "可用实例数"),
+    "open-breakers": Text("the number of open breakers", "熔断数"),
+    "stuck-transactions": Text("the number of stuck transactions", "卡住的事务数"),
+    "error-logs": Text("the number of error lines a minute", "每分钟错误日志数"),
+    "cpu": Text("the processor use", "CPU 使用率"),
+    "memory": Text("the memory use of a machine", "机器内存使用率"),
+    "disk": Text("the disk use", "磁盘使用率"),
+    "load": Text("the use of the concurrency limit", "并发负载"),
+    "gc-time": Text("the time in garbage collection", "GC 时间占比"),
+    "gc-pause": Text("the garbage collection pause", "GC 停顿"),
+    "loop-lag": Text("the event loop lag", "事件循环延迟"),
+    "link-age": Text("the age of a site's copies", "距上次站点同步的时间"),
+    "process-memory": Text("the memory of a process", "进程内存"),
+    "heap": Text("the heap", "堆内存"),
+    "network": Text("the network traffic", "网络流量"),
+    "disk-io": Text("the disk traffic", "磁盘读写"),
+    "counter": Text("a counter of the application", "应用的计数器"),
+    "gauge": Text("a gauge of the application", "应用的仪表"),
+    "histogram": Text("a histogram of the application", "应用的直方图"),
 }
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.configuration.console.template_globals import config_url
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
@@ -108,10 +109,10 @@ def _publish(change: SystemChange) -> Notice:
         namespace=change.namespace,
         service=change.service,
         time_ms=change.time_ms,
-        title=(f"{change.namespace}: {change.text}", f"{change.namespace}：{change.text_zh}"),
+        title=Text(f"{change.namespace}: {change.text}", f"{change.namespace}：{change.text_zh}"),
         lines=[
             *_by(change.author, change.comment),
-            *[(f"undo: {undo}", f"撤销：{undo}")] * bool(undo),
+            *[Text(f"undo: {undo}", f"撤销：{undo}")] * bool(undo),
         ],
         path=change.path,
     )
@@ -128,7 +129,7 @@ def _proposals(parts: Iterable[Items], since_ms: int) -> Iterator[Notice]:
                 kind="approvals",
                 namespace=key.namespace,
                 time_ms=version.published_at_ms,
-                title=(
+                title=Text(
                     f"{key.namespace}: proposal {version.proposal} for {what} awaits approval",
                     f"{key.namespace}：{what} 的变更申请 {version.proposal} 等待审批",
                 ),

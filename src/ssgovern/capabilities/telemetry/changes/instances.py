@@ -16,6 +16,7 @@ from types import MappingProxyType
 from typing import Any
 
 from ssgovern import limits as node_limits
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.alarms.wording import span_text
 from ssgovern.capabilities.telemetry.answers import MissingCollector
@@ -305,10 +306,9 @@ def _moved(key: ServiceKey, move: VersionMove, until_ms: int) -> SystemChange:
     change = _deployment(move.kind, key, version, min(end_ms, until_ms) - 1)
     text, text_zh = {
         "first-call": (change.text, change.text_zh),
-        "again": (f"version {version} received calls again", f"版本 {version} 再次收到调用"),
-        "back": (
-            f"calls moved from version {left} to {version}",
-            f"调用从版本 {left} 转到 {version}",
+        "again": Text(f"version {version} received calls again", f"版本 {version} 再次收到调用"),
+        "back": Text(
+            f"calls moved from version {left} to {version}", f"调用从版本 {left} 转到 {version}"
         ),
     }[move.kind]
     fields = {

@@ -12,6 +12,7 @@ from typing import Annotated
 
 from pydantic import Field
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.configuration.item import CONFIG, Item
 from ssgovern.capabilities.telemetry.changes import limits
 from ssgovern.capabilities.telemetry.changes.bodies import (
@@ -106,13 +107,13 @@ def change_of(
     name = key.service if document is None else document.title
     noun = "config" if document is None else "rules"
     if version.deleted:
-        done = "deleted", "已删除"
+        done = Text("deleted", "已删除")
     elif version.HasField("audience"):
-        done = "put on trial", "开始灰度"
+        done = Text("put on trial", "开始灰度")
     elif version.restores:
-        done = f"restores #{version.restores}", f"回滚到 #{version.restores}"
+        done = Text(f"restores #{version.restores}", f"回滚到 #{version.restores}")
     else:
-        done = "published", "已发布"
+        done = Text("published", "已发布")
     page = f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
     command = action = ""
     if replaced:

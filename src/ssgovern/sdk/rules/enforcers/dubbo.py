@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 
 DUBBO = Enforcer(
@@ -21,13 +22,13 @@ DUBBO = Enforcer(
         Gap("enter", "lane.enter", "only the attachment dubbo.tag puts a call into the lane"),
     ),
     {
-        "match.headers": ("Attachments, from 3.2", "附件，3.2 起"),
-        "route.split": ("From 3.3", "3.3 起"),
-        "route.otherwise": ("The same in all routes", "所有路由须一致"),
-        "call.timeout": ("With `attempts: 1`", "须有 `attempts: 1`"),
-        "call.retry.attempts": ("Only 1", "只能为 1"),
-        "call.balance.by": ("Not `hash`", "不能用 `hash`"),
-        "call.balance.near": ("Must be `none`", "须为 `none`"),
-        "lane.members": ("From 3.2", "3.2 起"),
+        "match.headers": Text("Attachments, from 3.2", "附件，3.2 起"),
+        "route.split": Text("From 3.3", "3.3 起"),
+        "route.otherwise": Text("The same in all routes", "所有路由须一致"),
+        "call.timeout": Text("With `attempts: 1`", "须有 `attempts: 1`"),
+        "call.retry.attempts": Text("Only 1", "只能为 1"),
+        "call.balance.by": Text("Not `hash`", "不能用 `hash`"),
+        "call.balance.near": Text("Must be `none`", "须为 `none`"),
+        "lane.members": Text("From 3.2", "3.2 起"),
     },
 )

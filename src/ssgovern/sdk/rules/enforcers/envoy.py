@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 from ssgovern.sdk.rules.language import model
 
@@ -85,12 +86,14 @@ ENVOY = Enforcer(
         ),
     ),
     {
-        "call.retry.methods": ("gRPC needs POST", "gRPC 须包含 POST"),
-        "match.ip": ("At the gateway, and for incoming requests", "用于网关和收到的请求"),
-        "call.retry.on": ("`timeout` goes with `reset`", "`timeout` 随 `reset` 生效"),
-        "call.balance.by": ("`weighted-random` is round robin", "`weighted-random` 为加权轮询"),
-        "call.balance.warmup": ("Not with `hash`", "不能与 `hash` 同用"),
-        "limit.by": ("Not with `concurrency`", "不能与 `concurrency` 同用"),
-        "limit.answer": ("With `concurrency`, only a status", "与 `concurrency` 同用时只有状态码"),
+        "call.retry.methods": Text("gRPC needs POST", "gRPC 须包含 POST"),
+        "match.ip": Text("At the gateway, and for incoming requests", "用于网关和收到的请求"),
+        "call.retry.on": Text("`timeout` goes with `reset`", "`timeout` 随 `reset` 生效"),
+        "call.balance.by": Text("`weighted-random` is round robin", "`weighted-random` 为加权轮询"),
+        "call.balance.warmup": Text("Not with `hash`", "不能与 `hash` 同用"),
+        "limit.by": Text("Not with `concurrency`", "不能与 `concurrency` 同用"),
+        "limit.answer": Text(
+            "With `concurrency`, only a status", "与 `concurrency` 同用时只有状态码"
+        ),
     },
 )

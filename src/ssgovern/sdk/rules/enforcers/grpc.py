@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.envoy import XDS_GAPS, is_more_than_refusal
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 from ssgovern.sdk.rules.language import model
@@ -37,8 +38,8 @@ def _excludes_post(rule: model.CallRule) -> bool:
     return "POST" not in methods and methods != model.RetryPolicy().methods
 
 
-_PREFIXES = "Only `text` and `text*`", "仅限 `text` 和 `text*`"
-_CODE = "Only an error code", "只有错误码"
+_PREFIXES = Text("Only `text` and `text*`", "仅限 `text` 和 `text*`")
+_CODE = Text("Only an error code", "只有错误码")
 GRPC = Enforcer(
     "gRPC",
     {
@@ -92,13 +93,13 @@ GRPC = Enforcer(
     {
         "match.rpc": _PREFIXES,
         "match.path": _PREFIXES,
-        "match.lane": ("No patterns", "不能用模式"),
+        "match.lane": Text("No patterns", "不能用模式"),
         "route.fault.answer": _CODE,
         "switch.answer": _CODE,
-        "call.retry": ("If the match names an `rpc`", "须按 `rpc` 匹配"),
-        "call.retry.methods": ("Must include POST", "须包含 POST"),
-        "call.retry.budget": ("Only 0%", "仅限 0%"),
-        "call.balance.by": ("`least-loaded` is round robin", "`least-loaded` 为轮询"),
-        "call.balance.key": ("Only a header", "仅限请求头"),
+        "call.retry": Text("If the match names an `rpc`", "须按 `rpc` 匹配"),
+        "call.retry.methods": Text("Must include POST", "须包含 POST"),
+        "call.retry.budget": Text("Only 0%", "仅限 0%"),
+        "call.balance.by": Text("`least-loaded` is round robin", "`least-loaded` 为轮询"),
+        "call.balance.key": Text("Only a header", "仅限请求头"),
     },
 )

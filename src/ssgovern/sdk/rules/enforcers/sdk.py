@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer
 from ssgovern.sdk.rules.language.fields import TRAFFIC_KINDS, used_fields
 from ssgovern.sdk.rules.language.matching import is_template
@@ -29,7 +30,7 @@ SDK = Enforcer(
         "lane": "members otherwise",
         "lane.enter": "at match share sticky",
     },
-    conditions={"match.ip": ("For incoming requests", "用于收到的请求")},
+    conditions={"match.ip": Text("For incoming requests", "用于收到的请求")},
 )
 _NEWER_FIELDS = {
     "mirror": "route.mirror",

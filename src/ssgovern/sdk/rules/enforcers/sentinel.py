@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 
-_ONE = "One name, without a pattern", "仅限一个名称，不能用模式"
-_OF_CALLERS = "Only of callers", "仅限调用方条件"
-_AT_GATEWAY = "In Spring Cloud Gateway", "用于 Spring Cloud Gateway"
-_SLOW = "Only empty, with `slower-than`", "只能为空，且须有 `slower-than`"
+_ONE = Text("One name, without a pattern", "仅限一个名称，不能用模式")
+_OF_CALLERS = Text("Only of callers", "仅限调用方条件")
+_AT_GATEWAY = Text("In Spring Cloud Gateway", "用于 Spring Cloud Gateway")
+_SLOW = Text("Only empty, with `slower-than`", "只能为空，且须有 `slower-than`")
 SENTINEL = Enforcer(
     "Sentinel",
     {
@@ -25,16 +26,17 @@ SENTINEL = Enforcer(
         **dict.fromkeys(("match.any", "match.not"), _OF_CALLERS),
         **dict.fromkeys(("match.headers", "match.query", "match.cookies"), _AT_GATEWAY),
         **dict.fromkeys(("breaker.failure.status", "breaker.failure.errors"), _SLOW),
-        "match.method": ("For Feign", "用于 Feign"),
-        "limit.by": ("One key", "仅限一个键"),
-        "limit.rate": ("Per second, or with `by` or `burst: 1`", "按秒，或带 `by` 或 `burst: 1`"),
-        "limit.burst": ("1, or with `by`", "为 1，或带 `by`"),
-        "limit.wait": ("With `burst: 1`", "须有 `burst: 1`"),
-        "breaker.level": (
-            "Must be `service`, or `method` for Feign",
-            "须为 `service`，Feign 可用 `method`",
+        "match.method": Text("For Feign", "用于 Feign"),
+        "limit.by": Text("One key", "仅限一个键"),
+        "limit.rate": Text(
+            "Per second, or with `by` or `burst: 1`", "按秒，或带 `by` 或 `burst: 1`"
         ),
-        "breaker.open-for": ("Whole seconds", "须为整秒"),
-        "breaker.longest": ("Must equal `open-for`", "须等于 `open-for`"),
+        "limit.burst": Text("1, or with `by`", "为 1，或带 `by`"),
+        "limit.wait": Text("With `burst: 1`", "须有 `burst: 1`"),
+        "breaker.level": Text(
+            "Must be `service`, or `method` for Feign", "须为 `service`，Feign 可用 `method`"
+        ),
+        "breaker.open-for": Text("Whole seconds", "须为整秒"),
+        "breaker.longest": Text("Must equal `open-for`", "须等于 `open-for`"),
     },
 )

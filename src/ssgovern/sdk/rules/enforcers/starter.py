@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 
 CLOSABLE_GAPS = ("timeouts", "retries")
 """A program that has turned one of these on reports its name."""
-_OPT_IN = "If turned on", "须开启"
+_OPT_IN = Text("If turned on", "须开启")
 _OF_CLIENT = "those of its HTTP client hold"
 STARTER = Enforcer(
     "Starter",
@@ -48,7 +49,7 @@ STARTER = Enforcer(
     ),
     {
         **dict.fromkeys(("call.timeout", "call.attempt-timeout", "call.retry"), _OPT_IN),
-        "match.ip": ("For incoming requests", "用于收到的请求"),
-        "call.balance.by": ("`weighted-random` or `hash`", "`weighted-random` 或 `hash`"),
+        "match.ip": Text("For incoming requests", "用于收到的请求"),
+        "call.balance.by": Text("`weighted-random` or `hash`", "`weighted-random` 或 `hash`"),
     },
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.language.model import AlarmCondition, Patterns
 from ssgovern.sdk.rules.language.values import (
     Field,
@@ -98,12 +99,12 @@ METRICS_ON = {
 def fields(patterns: Read[Patterns]) -> Fields:
     """Return the fields of `when`."""
     return {
-        "metric": Field("metric", choice(*METRICS), ("Metric", "指标")),
+        "metric": Field("metric", choice(*METRICS), Text("Metric", "指标")),
         "above": Field(
             "above",
             text,
-            ("Threshold", "阈值"),
-            (
+            Text("Threshold", "阈值"),
+            Text(
                 "The alarm fires above it. In the metric's unit: 5%, 800ms, 2GiB.",
                 "高于此值时触发。使用指标的单位：5%、800ms、2GiB。",
             ),
@@ -111,8 +112,8 @@ def fields(patterns: Read[Patterns]) -> Fields:
         "below": Field(
             "below",
             text,
-            ("Lower threshold", "下限阈值"),
-            (
+            Text("Lower threshold", "下限阈值"),
+            Text(
                 "Instead of the threshold: the alarm fires below it.",
                 "与阈值二选一：低于此值时触发。",
             ),
@@ -120,8 +121,8 @@ def fields(patterns: Read[Patterns]) -> Fields:
         "of-at-least": Field(
             "of_at_least",
             whole(0),
-            ("Minimum calls", "最少调用数"),
-            (
+            Text("Minimum calls", "最少调用数"),
+            Text(
                 "With fewer calls in the window, nothing happens.",
                 "窗口内的调用少于此数时不作判断。",
             ),
@@ -129,31 +130,31 @@ def fields(patterns: Read[Patterns]) -> Fields:
         "over": Field(
             "over_s",
             pause,
-            ("Window", "统计窗口"),
-            ("With a unit: 10s, 1m.", "须带单位：10s、1m。"),
+            Text("Window", "统计窗口"),
+            Text("With a unit: 10s, 1m.", "须带单位：10s、1m。"),
         ),
         "on": Field(
             "on",
             choice(*METRICS_ON),
-            ("Subject", "告警对象"),
-            ("Each has an alarm of its own.", "每个对象分别告警。"),
+            Text("Subject", "告警对象"),
+            Text("Each has an alarm of its own.", "每个对象分别告警。"),
         ),
         "only": Field(
             "only",
             patterns,
-            ("Names of the subjects", "对象名称"),
-            (
+            Text("Names of the subjects", "对象名称"),
+            Text(
                 "The routes, versions, instances or machines to watch. Empty: all.",
                 "要监视的接口、版本、实例或机器。留空表示全部。",
             ),
         ),
-        "name": Field("name", _metric_name, ("Metric name", "指标名称")),
-        "stat": Field("stat", choice(*_ALL_STATS), ("Statistic", "统计值")),
+        "name": Field("name", _metric_name, Text("Metric name", "指标名称")),
+        "stat": Field("stat", choice(*_ALL_STATS), Text("Statistic", "统计值")),
         "where": Field(
             "where",
             _attribute,
-            ("Attribute", "属性"),
-            ("Only series with it.", "仅限带此属性的序列。"),
+            Text("Attribute", "属性"),
+            Text("Only series with it.", "仅限带此属性的序列。"),
         ),
     }
 

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import WILDCARD, parse_address
 from ssgovern.sdk.rules.language.values import (
@@ -106,8 +107,8 @@ _JWT: Fields = {
     "issuer": Field(
         "issuer",
         text,
-        ("Token issuer", "令牌签发方"),
-        (
+        Text("Token issuer", "令牌签发方"),
+        Text(
             "Instead of an API key, require a JSON Web Token from this OpenID provider.",
             "要求此 OpenID 提供方签发的 JWT，与 API 密钥二选一。",
         ),
@@ -115,8 +116,10 @@ _JWT: Fields = {
     "audience": Field(
         "audiences",
         several(text),
-        ("Token audience", "令牌受众"),
-        ("Without it, tokens for any application pass.", "不填时，签发给任何应用的令牌都能通过。"),
+        Text("Token audience", "令牌受众"),
+        Text(
+            "Without it, tokens for any application pass.", "不填时，签发给任何应用的令牌都能通过。"
+        ),
     ),
     "jwks": Field("jwks", _key_set),
     "from": Field("places", several(_place("header", "query", "cookie"))),
@@ -163,8 +166,8 @@ _CORS: Fields = {
     "origins": Field(
         "origins",
         several(_origin),
-        ("CORS origins", "CORS 来源"),
-        ("The sites whose pages may call this route.", "允许哪些站点的页面调用此路由。"),
+        Text("CORS origins", "CORS 来源"),
+        Text("The sites whose pages may call this route.", "允许哪些站点的页面调用此路由。"),
     ),
     "methods": Field("methods", several(shaped(r"\*|[A-Z][A-Z-]*", "an HTTP method", str.upper))),
     "headers": Field("headers", several(_header_or_any)),
@@ -364,8 +367,8 @@ def entry_reader(
         "keys": Field(
             "keys",
             _short(record(model.KeyCheck, _KEYS), "consumers"),
-            ("API key required", "需要 API 密钥"),
-            (
+            Text("API key required", "需要 API 密钥"),
+            Text(
                 "Clients send their key in the header x-api-key. Without one, they get status 401.",
                 "客户端在请求头 x-api-key 中发送密钥，否则得到状态码 401。",
             ),
@@ -400,8 +403,8 @@ def entry_reader(
         "forward": Field(
             "forward",
             lambda to: (_sides(target) if isinstance(to, list) else target)(to),
-            ("Service", "目标服务"),
-            (
+            Text("Service", "目标服务"),
+            Text(
                 "A registered service or a URL. To divide the requests, give weights: a=90, b=10.",
                 "已注册的服务或 URL。要分流，请写权重：a=90, b=10。",
             ),
@@ -411,8 +414,8 @@ def entry_reader(
         "strip": Field(
             "strip",
             strip,
-            ("Prefix to remove", "去除的前缀"),
-            (
+            Text("Prefix to remove", "去除的前缀"),
+            Text(
                 "With /api, the service receives /api/orders as /orders. Empty: the path stays.",
                 "填 /api 时，/api/orders 到达服务时变为 /orders。留空则路径不变。",
             ),
@@ -421,8 +424,8 @@ def entry_reader(
         "rewrite-back": Field(
             "rewrites_back",
             flag,
-            ("Prefix in responses", "在响应中加回前缀"),
-            (
+            Text("Prefix in responses", "在响应中加回前缀"),
+            Text(
                 "Adds the removed prefix to redirects and cookies.",
                 "给重定向和 Cookie 加回去除的前缀。",
             ),
@@ -431,20 +434,20 @@ def entry_reader(
         "allow": Field(
             "allow",
             several(network),
-            ("Allowed addresses", "IP 白名单"),
-            ("Empty: all addresses.", "留空表示全部地址。"),
+            Text("Allowed addresses", "IP 白名单"),
+            Text("Empty: all addresses.", "留空表示全部地址。"),
         ),
         "deny": Field("deny", several(network)),
-        "https-only": Field("https_only", flag, ("HTTPS only", "仅限 HTTPS")),
+        "https-only": Field("https_only", flag, Text("HTTPS only", "仅限 HTTPS")),
         "headers": Field("headers", lambda value: read_fields(value, headers)),
         "cors": Field("cors", record(_cors, _CORS, "origins")),
-        "compress": Field("compress", flag, ("Compression of responses", "压缩响应")),
+        "compress": Field("compress", flag, Text("Compression of responses", "压缩响应")),
         "odd-paths": Field("odd_paths", flag),
         "sticky": Field(
             "sticky",
             flag,
-            ("Session affinity", "会话保持"),
-            (
+            Text("Session affinity", "会话保持"),
+            Text(
                 "A cookie keeps each client at one instance.",
                 "用 Cookie 让每个客户端固定在一个实例。",
             ),
@@ -452,14 +455,14 @@ def entry_reader(
         "max-body": Field(
             "body_bytes_max",
             _body_size,
-            ("Largest request body", "请求体上限"),
-            ("Empty: no limit.", "留空表示不限。"),
+            Text("Largest request body", "请求体上限"),
+            Text("Empty: no limit.", "留空表示不限。"),
         ),
         "timeout": Field(
             "timeout_s",
             duration,
-            ("Time-out", "超时时间"),
-            (
+            Text("Time-out", "超时时间"),
+            Text(
                 "Only for a URL. A service's time-out is one of its own rules.",
                 "仅用于 URL。服务的超时在该服务的规则中设置。",
             ),

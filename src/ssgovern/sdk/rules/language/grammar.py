@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import UTC, date, datetime, time
 from typing import Any
 
+from ssgovern.bilingual import Text
 from ssgovern.errors import SsGovernError
 from ssgovern.model.hosts import network_in
 from ssgovern.sdk.rules.language import alarm_conditions, entry_parsing, model
@@ -160,21 +161,21 @@ MATCH: Fields = {
     "caller": Field(
         "caller",
         _patterns,
-        ("Calling services", "调用方服务"),
-        ("Empty: all callers.", "留空表示全部调用方。"),
+        Text("Calling services", "调用方服务"),
+        Text("Empty: all callers.", "留空表示全部调用方。"),
     ),
-    "caller-labels": Field("caller_labels", _labels, ("Labels of the caller", "调用方标签")),
+    "caller-labels": Field("caller_labels", _labels, Text("Labels of the caller", "调用方标签")),
     "method": Field(
         "method",
         several(shaped("!?[A-Z][A-Z-]*", "an HTTP method", str.upper)),
-        ("HTTP methods", "HTTP 方法"),
-        ("Empty: all methods.", "留空表示全部方法。"),
+        Text("HTTP methods", "HTTP 方法"),
+        Text("Empty: all methods.", "留空表示全部方法。"),
     ),
     "path": Field(
         "path",
         several(_path_pattern),
-        ("Paths", "路径"),
-        (
+        Text("Paths", "路径"),
+        Text(
             "As the service receives them, separated by commas. A final * matches all below.",
             "服务收到的路径，多个用逗号分隔。末尾的 * 匹配其下所有路径。",
         ),
@@ -182,24 +183,24 @@ MATCH: Fields = {
     "rpc": Field(
         "rpc",
         several(_rpc_pattern),
-        ("RPC methods", "RPC 方法"),
-        ("For gRPC and Dubbo.", "用于 gRPC 和 Dubbo。"),
+        Text("RPC methods", "RPC 方法"),
+        Text("For gRPC and Dubbo.", "用于 gRPC 和 Dubbo。"),
     ),
     "headers": Field(
         "headers",
         by_name(_header_name, _patterns),
-        ("Headers", "请求头"),
-        (
+        Text("Headers", "请求头"),
+        Text(
             "Only requests with these headers, as name=value. Empty: all requests.",
             "仅限带这些请求头的请求，写成 名称=值。留空表示全部请求。",
         ),
     ),
-    "query": Field("query", _labels, ("Query parameters", "查询参数")),
+    "query": Field("query", _labels, Text("Query parameters", "查询参数")),
     "cookies": Field("cookies", _labels, ("Cookies", "Cookie")),
-    "ip": Field("ip", several(_network), ("Client addresses", "客户端地址")),
-    "lane": Field("lane", _patterns, ("Lanes", "泳道")),
-    "any": Field("any", several(_match), ("Alternatives", "任一条件")),
-    "not": Field("not_", _match, ("Exceptions", "排除条件")),
+    "ip": Field("ip", several(_network), Text("Client addresses", "客户端地址")),
+    "lane": Field("lane", _patterns, Text("Lanes", "泳道")),
+    "any": Field("any", several(_match), Text("Alternatives", "任一条件")),
+    "not": Field("not_", _match, Text("Exceptions", "排除条件")),
 }
 
 
@@ -216,13 +217,13 @@ def _answer(default_status: int) -> Read[model.CannedAnswer]:
         "status": Field(
             "status",
             whole(200, 599),
-            ("Response status", "应答状态码"),
-            ("Default: 503.", "默认 503。"),
+            Text("Response status", "应答状态码"),
+            Text("Default: 503.", "默认 503。"),
         ),
         "headers": Field("headers", by_name(_header_name, shaped("[ -~]*", "printable ASCII"))),
         "body": Field("body", _body),
         "json": Field(
-            "json", _json_body, ("Response body", "应答内容"), ("As JSON.", "JSON 格式。")
+            "json", _json_body, Text("Response body", "应答内容"), Text("As JSON.", "JSON 格式。")
         ),
     }
 
@@ -254,22 +255,22 @@ COMMON: Fields = {
     "name": Field(
         "name",
         _line,
-        ("Name", "名称"),
-        ("Shown in lists, charts and messages.", "显示在列表、图表和通知中。"),
+        Text("Name", "名称"),
+        Text("Shown in lists, charts and messages.", "显示在列表、图表和通知中。"),
     ),
-    "note": Field("note", text, ("Note", "备注")),
-    "on": Field("on", flag, ("Enabled", "启用")),
+    "note": Field("note", text, Text("Note", "备注")),
+    "on": Field("on", flag, Text("Enabled", "启用")),
     "until": Field(
         "until_s",
         _until,
-        ("Last day", "最后有效日"),
-        ("In UTC. Empty: no end.", "按 UTC 计。留空表示不限。"),
+        Text("Last day", "最后有效日"),
+        Text("In UTC. Empty: no end.", "按 UTC 计。留空表示不限。"),
     ),
     "order": Field(
         "order",
         whole(-1_000_000, 1_000_000),
-        ("Order", "顺序"),
-        ("Rules with lower numbers are tried first.", "数字小的规则先匹配。"),
+        Text("Order", "顺序"),
+        Text("Rules with lower numbers are tried first.", "数字小的规则先匹配。"),
     ),
 }
 RULE: Fields = {**COMMON, "match": Field("match", Reader(_match, MATCH))}
@@ -287,27 +288,27 @@ def _route(**given: Any) -> model.RouteRule:
 
 _PORTION: Fields = {"to": Field("to", _labels), "weight": Field("weight", whole(0, 10_000))}
 _MIRROR: Fields = {
-    "to": Field("to", _labels, ("Instances that get copies", "镜像目标")),
-    "share": Field("share", share, ("Share of copied calls", "镜像比例")),
+    "to": Field("to", _labels, Text("Instances that get copies", "镜像目标")),
+    "share": Field("share", share, Text("Share of copied calls", "镜像比例")),
 }
 _FAULT: Fields = {
-    "share": Field("share", share, ("Share of calls with a fault", "故障注入比例")),
-    "delay": Field("delay_s", pause, ("Injected delay", "注入的延迟")),
-    "answer": Field("answer", _answer(503), ("Injected response", "注入的应答")),
+    "share": Field("share", share, Text("Share of calls with a fault", "故障注入比例")),
+    "delay": Field("delay_s", pause, Text("Injected delay", "注入的延迟")),
+    "answer": Field("answer", _answer(503), Text("Injected response", "注入的应答")),
 }
 _ROUTE: Fields = {
     **RULE,
-    "to": Field("to", _labels, ("Labels of the instances", "实例标签")),
+    "to": Field("to", _labels, Text("Labels of the instances", "实例标签")),
     "split": Field(
         "split",
         several(record(model.SplitSide, _PORTION, "to", "weight")),
-        ("Split by weight", "按权重分流"),
+        Text("Split by weight", "按权重分流"),
     ),
     "sticky": Field(
         "sticky",
         _key,
-        ("Sticky key", "分流键"),
-        (
+        Text("Sticky key", "分流键"),
+        Text(
             "Requests with the same value stay on one side. Empty: each call is drawn at random.",
             "值相同的请求固定在同一侧。留空则每次调用随机分配。",
         ),
@@ -315,7 +316,7 @@ _ROUTE: Fields = {
     "otherwise": Field(
         "otherwise",
         choice("any", "fail"),
-        ("Action if the version has no instance", "该版本没有实例时的处理"),
+        Text("Action if the version has no instance", "该版本没有实例时的处理"),
     ),
     "mirror": Field("mirror", record(model.Mirroring, _MIRROR, "to")),
     "fault": Field("fault", record(model.InjectedFault, _FAULT)),
@@ -336,18 +337,18 @@ _RETRY: Fields = {
     "on": Field(
         "on",
         several(_retry_cause),
-        ("Failures to retry", "重试条件"),
-        (
+        Text("Failures to retry", "重试条件"),
+        Text(
             "Empty: connect, refused, reset, timeout, 502 and 503. Status 500 needs 5xx.",
             "留空表示 connect、refused、reset、timeout、502 和 503。要重试状态码 500，请加上 5xx。",
         ),
     ),
-    "attempts": Field("attempts", whole(1, 10), ("Attempts", "尝试次数")),
+    "attempts": Field("attempts", whole(1, 10), Text("Attempts", "尝试次数")),
     "budget": Field(
         "budget",
         share,
-        ("Retry budget", "重试预算"),
-        (
+        Text("Retry budget", "重试预算"),
+        Text(
             "The largest share of calls that are retried. Default: 20%.",
             "最多重试多大比例的调用。默认 20%。",
         ),
@@ -355,49 +356,54 @@ _RETRY: Fields = {
     "methods": Field(
         "methods",
         several(_method),
-        ("Methods to retry", "可重试的方法"),
-        (
+        Text("Methods to retry", "可重试的方法"),
+        Text(
             "Empty: GET, HEAD, OPTIONS, PUT and DELETE. List POST only if repeating it is safe.",
             "留空表示 GET、HEAD、OPTIONS、PUT 和 DELETE。只有重复执行无害时才加入 POST。",
         ),
     ),
     "backoff": Field(
-        "backoff_s", pause, ("Pause before a retry", "重试间隔"), ("Default: 25ms.", "默认 25ms。")
+        "backoff_s",
+        pause,
+        Text("Pause before a retry", "重试间隔"),
+        Text("Default: 25ms.", "默认 25ms。"),
     ),
 }
 _BALANCE: Fields = {
     "by": Field(
-        "by", choice("least-loaded", "weighted-random", "round-robin", "hash"), ("Strategy", "策略")
+        "by",
+        choice("least-loaded", "weighted-random", "round-robin", "hash"),
+        Text("Strategy", "策略"),
     ),
     "key": Field(
         "key",
         _key,
-        ("Hash key", "哈希键"),
-        ("Requests with the same value go to one instance.", "值相同的请求发往同一实例。"),
+        Text("Hash key", "哈希键"),
+        Text("Requests with the same value go to one instance.", "值相同的请求发往同一实例。"),
     ),
-    "near": Field("near", choice("zone", "none"), ("Preferred instances", "就近范围")),
-    "spill-at": Field("spill_at", share, ("Threshold for leaving the zone", "跨可用区阈值")),
+    "near": Field("near", choice("zone", "none"), Text("Preferred instances", "就近范围")),
+    "spill-at": Field("spill_at", share, Text("Threshold for leaving the zone", "跨可用区阈值")),
     "warmup": Field(
         "warmup_s",
         pause,
-        ("Warm-up", "预热时间"),
-        (
+        Text("Warm-up", "预热时间"),
+        Text(
             "A new instance's share of the calls grows over this time, such as 30s.",
             "新实例的流量在这段时间内逐渐增加，例如 30s。",
         ),
     ),
 }
 _CONNECTIONS: Fields = {
-    "max": Field("max", whole(1, 100_000), ("Connections per instance", "每实例连接数")),
-    "idle": Field("idle_s", pause, ("Idle time of a connection", "连接空闲时长")),
+    "max": Field("max", whole(1, 100_000), Text("Connections per instance", "每实例连接数")),
+    "idle": Field("idle_s", pause, Text("Idle time of a connection", "连接空闲时长")),
 }
 _CALL: Fields = {
     **RULE,
     "timeout": Field(
         "timeout_s",
         duration,
-        ("Time-out", "超时时间"),
-        (
+        Text("Time-out", "超时时间"),
+        Text(
             "For the whole call, including its retries. With a unit: 800ms, 1s, 2m.",
             "整个调用的时限，包含重试。须带单位：800ms、1s、2m。",
         ),
@@ -405,8 +411,8 @@ _CALL: Fields = {
     "attempt-timeout": Field(
         "attempt_timeout_s",
         duration,
-        ("Time-out of each attempt", "单次尝试超时"),
-        (
+        Text("Time-out of each attempt", "单次尝试超时"),
+        Text(
             "Without it, a slow attempt uses up the whole time-out and is not retried.",
             "不填时，一次慢的尝试会用完整个超时时间，不会被重试。",
         ),
@@ -431,20 +437,20 @@ def _limit(**given: Any) -> model.LimitRule:
 
 
 _ADAPTIVE: Fields = {
-    "median": Field("median_s", duration, ("Target median latency", "目标延迟中位数")),
+    "median": Field("median_s", duration, Text("Target median latency", "目标延迟中位数")),
     "loop-lag": Field(
-        "loop_lag_s", duration, ("Longest lag of the event loop", "事件循环延迟上限")
+        "loop_lag_s", duration, Text("Longest lag of the event loop", "事件循环延迟上限")
     ),
-    "least": Field("least", whole(1), ("Lowest adaptive concurrency", "自适应并发下限")),
-    "most": Field("most", whole(1), ("Highest adaptive concurrency", "自适应并发上限")),
+    "least": Field("least", whole(1), Text("Lowest adaptive concurrency", "自适应并发下限")),
+    "most": Field("most", whole(1), Text("Highest adaptive concurrency", "自适应并发上限")),
 }
 _LIMIT: Fields = {
     **RULE,
     "at": Field(
         "at",
         choice("callee", "caller", "gateway"),
-        ("Place of enforcement", "执行方"),
-        (
+        Text("Place of enforcement", "执行方"),
+        Text(
             "The service itself needs the SDK's middleware or a proxy. Callers include gateways.",
             "由服务自身执行需要 SDK 中间件或代理。调用方包括网关。",
         ),
@@ -452,24 +458,20 @@ _LIMIT: Fields = {
     "by": Field(
         "by",
         several(_key),
-        ("User key", "用户标识"),
-        (
-            (
-                "For a limit per user, name what identifies a user, such as header:x-user."
-                " Behind an API key, that is header:ssg-consumer. Empty: all requests"
-                " count together."
-            ),
-            (
-                "按用户限流时，填写区分用户的依据，例如 header:x-user；使用 API 密钥时为 "
-                "header:ssg-consumer。留空则所有请求合并计数。"
-            ),
+        Text("User key", "用户标识"),
+        Text(
+            "For a limit per user, name what identifies a user, such as header:x-user."
+            " Behind an API key, that is header:ssg-consumer. Empty: all requests"
+            " count together.",
+            "按用户限流时，填写区分用户的依据，例如 header:x-user；使用 API 密钥时为 "
+            "header:ssg-consumer。留空则所有请求合并计数。",
         ),
     ),
     "rate": Field(
         "rate",
         rate,
-        ("Rate", "QPS 阈值"),
-        (
+        Text("Rate", "QPS 阈值"),
+        Text(
             "Requests in a period, such as 100/s or 5/min. Further requests get status 429.",
             "一段时间内的请求数，例如 100/s 或 5/min。超出的请求得到状态码 429。",
         ),
@@ -477,8 +479,8 @@ _LIMIT: Fields = {
     "burst": Field(
         "burst",
         whole(1),
-        ("Burst", "突发量"),
-        (
+        Text("Burst", "突发量"),
+        Text(
             "Requests that may arrive at once. Default: the number in the rate.",
             "允许同时到达的请求数。默认等于阈值中的数字。",
         ),
@@ -486,8 +488,8 @@ _LIMIT: Fields = {
     "concurrency": Field(
         "concurrency",
         whole(0),
-        ("Concurrency", "并发数"),
-        (
+        Text("Concurrency", "并发数"),
+        Text(
             "Requests in progress, instead of a rate. 0 rejects all.",
             "处理中的请求数，与 QPS 阈值二选一。0 表示全部拒绝。",
         ),
@@ -495,8 +497,8 @@ _LIMIT: Fields = {
     "wait": Field(
         "wait_s",
         pause,
-        ("Queueing time", "排队时间"),
-        (
+        Text("Queueing time", "排队时间"),
+        Text(
             "How long a request may wait before it is rejected, such as 200ms.",
             "请求被拒绝前最多等待多久，例如 200ms。",
         ),
@@ -505,8 +507,8 @@ _LIMIT: Fields = {
     "shared": Field(
         "shared",
         flag,
-        ("One count for all processes", "集群限流"),
-        (
+        Text("One count for all processes", "集群限流"),
+        Text(
             "Otherwise, each process allows the whole rate.",
             "所有进程共享阈值。不勾选时，每个进程各自按此阈值放行。",
         ),
@@ -514,9 +516,9 @@ _LIMIT: Fields = {
     "alone": Field(
         "alone",
         choice("last-share", "open", "closed"),
-        ("Shared limit without the nodes", "节点不可达时的集群限流"),
+        Text("Shared limit without the nodes", "节点不可达时的集群限流"),
     ),
-    "answer": Field("answer", _answer(429), ("Response", "应答")),
+    "answer": Field("answer", _answer(429), Text("Response", "应答")),
 }
 
 
@@ -536,79 +538,88 @@ def _breaker(**given: Any) -> model.BreakerRule:
 _status = shaped(_STATUS, "a status such as 503 or 5xx", str.lower)
 _FAILURE: Fields = {
     "status": Field(
-        "status", several(_status, may_be_empty=True), ("Statuses that fail", "算作失败的状态码")
+        "status",
+        several(_status, may_be_empty=True),
+        Text("Statuses that fail", "算作失败的状态码"),
     ),
     "errors": Field(
         "errors",
         several(choice(*_ERRORS), may_be_empty=True),
-        ("Errors that fail", "算作失败的错误"),
+        Text("Errors that fail", "算作失败的错误"),
     ),
     "slower-than": Field(
         "slower_than_s",
         duration,
-        ("Slow call threshold", "慢调用阈值（最大 RT）"),
-        ("Slower calls count as failed.", "更慢的调用算作失败。"),
+        Text("Slow call threshold", "慢调用阈值（最大 RT）"),
+        Text("Slower calls count as failed.", "更慢的调用算作失败。"),
     ),
 }
 _OPEN_WHEN: Fields = {
     "ratio": Field(
-        "ratio", share, ("Share of failed calls", "异常比例"), ("Default: 50%.", "默认 50%。")
+        "ratio",
+        share,
+        Text("Share of failed calls", "异常比例"),
+        Text("Default: 50%.", "默认 50%。"),
     ),
     "of-at-least": Field(
         "of_at_least",
         whole(1),
-        ("Minimum calls", "最少调用数"),
-        ("With fewer calls in the window, nothing happens.", "窗口内的调用少于此数时不作判断。"),
+        Text("Minimum calls", "最少调用数"),
+        Text(
+            "With fewer calls in the window, nothing happens.", "窗口内的调用少于此数时不作判断。"
+        ),
     ),
     "within": Field(
         "within_s",
         duration,
-        ("Window", "统计窗口"),
-        ("With a unit: 10s, 1m.", "须带单位：10s、1m。"),
+        Text("Window", "统计窗口"),
+        Text("With a unit: 10s, 1m.", "须带单位：10s、1m。"),
     ),
     "in-a-row": Field(
         "in_a_row",
         whole(1),
-        ("Failures in a row", "连续失败次数"),
-        (
+        Text("Failures in a row", "连续失败次数"),
+        Text(
             "Replaces the share of failed calls, unless you fill in both.",
             "填写后取代异常比例；两者都填则都生效。",
         ),
     ),
 }
 _PROBE: Fields = {
-    "calls": Field("calls", whole(1, 1_000), ("Trial calls", "试探调用数")),
+    "calls": Field("calls", whole(1, 1_000), Text("Trial calls", "试探调用数")),
     "http": Field(
         "http",
         shaped("/[!-~]*", "a path, such as /health"),
-        ("Path of the health probe", "探测路径"),
+        Text("Path of the health probe", "探测路径"),
     ),
-    "every": Field("every_s", duration, ("Time between probes", "探测间隔")),
+    "every": Field("every_s", duration, Text("Time between probes", "探测间隔")),
 }
 _INSTEAD: Fields = {
     "fallback": Field(
         "fallback",
         _line,
-        ("Fallback function", "降级函数"),
-        ("The name under which the caller has registered it.", "调用方注册该函数时使用的名称。"),
+        Text("Fallback function", "降级函数"),
+        Text(
+            "The name under which the caller has registered it.", "调用方注册该函数时使用的名称。"
+        ),
     ),
-    "answer": Field("answer", _answer(503), ("Response", "应答")),
+    "answer": Field("answer", _answer(503), Text("Response", "应答")),
 }
 _BREAKER: Fields = {
     **RULE,
     "level": Field(
         "level",
         choice("instance", "method", "service"),
-        ("Scope", "熔断粒度"),
-        ("What callers stop calling.", "调用方暂停调用的范围。"),
+        Text("Scope", "熔断粒度"),
+        Text("What callers stop calling.", "调用方暂停调用的范围。"),
     ),
     "failure": Field("failure", record(model.FailureTest, _FAILURE)),
     "open-when": Field("open_when", record(_open_when, _OPEN_WHEN)),
     "open-for": Field(
         "open_for_s",
         duration,
-        ("Pause", "熔断时长"),
-        (
+        Text("Pause", "熔断时长"),
+        Text(
             "After this time, callers try again. Default: 5s.",
             "经过这段时间后，调用方再次尝试。默认 5s。",
         ),
@@ -616,14 +627,16 @@ _BREAKER: Fields = {
     "longest": Field(
         "longest_s",
         duration,
-        ("Longest pause", "最长熔断时长"),
-        (
+        Text("Longest pause", "最长熔断时长"),
+        Text(
             "The pause doubles while calls keep failing. Default: 1m.",
             "持续失败时，熔断时长逐次加倍。默认 1m。",
         ),
     ),
     "probe": Field("probe", record(model.ProbePolicy, _PROBE)),
-    "never-more-than": Field("never_more_than", share, ("Largest ejected share", "最大摘除比例")),
+    "never-more-than": Field(
+        "never_more_than", share, Text("Largest ejected share", "最大摘除比例")
+    ),
     **_INSTEAD,
 }
 
@@ -631,8 +644,8 @@ _AUTO: Fields = {
     "alarm": Field(
         "alarm",
         _line,
-        ("Alarm", "告警"),
-        (
+        Text("Alarm", "告警"),
+        Text(
             "The switch turns on while the alarm of this name fires.",
             "此名称的告警触发期间，开关自动开启。",
         ),
@@ -644,7 +657,7 @@ _SWITCH: Fields = {
     "auto": Field(
         "auto",
         record(model.AutoSwitch, _AUTO, "alarm"),
-        ("Alarm that turns it on", "触发开关的告警"),
+        Text("Alarm that turns it on", "触发开关的告警"),
     ),
     **_INSTEAD,
 }
@@ -656,19 +669,19 @@ _ALARM: Fields = {
     "for": Field(
         "for_s",
         pause,
-        ("Duration", "持续时间"),
-        (
+        Text("Duration", "持续时间"),
+        Text(
             "How long the condition must hold, such as 20s. Default: 1m.",
             "条件须持续多久，例如 20s。默认 1m。",
         ),
     ),
     "clear-after": Field("clear_after_s", pause),
-    "level": Field("level", choice("info", "warning", "critical"), ("Level", "级别")),
+    "level": Field("level", choice("info", "warning", "critical"), Text("Level", "级别")),
     "tell": Field(
         "tell",
         several(_line, may_be_empty=True),
-        ("Receivers", "接收方"),
-        (
+        Text("Receivers", "接收方"),
+        Text(
             "Where messages go. Empty: only the console shows the alarm.",
             "通知发往何处。留空时，告警只显示在控制台中。",
         ),
@@ -676,11 +689,11 @@ _ALARM: Fields = {
     "remind": Field(
         "remind_s",
         alarm_conditions.reminder,
-        ("Reminder interval", "提醒间隔"),
-        ("Default: 1h. 0: never.", "默认 1h，0 表示不提醒。"),
+        Text("Reminder interval", "提醒间隔"),
+        Text("Default: 1h. 0: never.", "默认 1h，0 表示不提醒。"),
     ),
     "hint": Field(
-        "hint", text, ("Advice", "处理建议"), ("Included in the message.", "随通知发送。")
+        "hint", text, Text("Advice", "处理建议"), Text("Included in the message.", "随通知发送。")
     ),
 }
 
@@ -688,21 +701,24 @@ _ENTRANCE: Fields = {
     "at": Field(
         "at",
         _patterns,
-        ("Entrance services", "入口服务"),
-        (
+        Text("Entrance services", "入口服务"),
+        Text(
             "The services that put requests into the lane, or gateway.",
             "让请求进入泳道的服务，或 gateway。",
         ),
     ),
-    "match": Field("match", Reader(_match, MATCH), ("Requests that enter", "进入泳道的请求")),
+    "match": Field("match", Reader(_match, MATCH), Text("Requests that enter", "进入泳道的请求")),
     "share": Field(
-        "share", share, ("Share of those requests", "请求比例"), ("Default: 100%.", "默认 100%。")
+        "share",
+        share,
+        Text("Share of those requests", "请求比例"),
+        Text("Default: 100%.", "默认 100%。"),
     ),
     "sticky": Field(
         "sticky",
         _key,
-        ("Sticky key", "分流键"),
-        (
+        Text("Sticky key", "分流键"),
+        Text(
             "Requests with the same value stay on one side. Empty: each call is drawn at random.",
             "值相同的请求固定在同一侧。留空则每次调用随机分配。",
         ),
@@ -714,8 +730,8 @@ _LANE: Fields = {
     "name": Field(
         "name",
         part_name,
-        ("Name", "名称"),
-        (
+        Text("Name", "名称"),
+        Text(
             "Instances with the label lane=NAME belong to the lane.",
             "带标签 lane=名称 的实例属于此泳道。",
         ),
@@ -726,13 +742,13 @@ _LANE: Fields = {
     "members": Field(
         "members",
         _labels,
-        ("Labels of the members", "成员标签"),
-        ("As name=value, instead of the label lane.", "写成 名称=值，用来取代标签 lane。"),
+        Text("Labels of the members", "成员标签"),
+        Text("As name=value, instead of the label lane.", "写成 名称=值，用来取代标签 lane。"),
     ),
     "otherwise": Field(
         "otherwise",
         choice("baseline", "fail"),
-        ("Action if a service has no members", "服务没有成员时的处理"),
+        Text("Action if a service has no members", "服务没有成员时的处理"),
     ),
 }
 

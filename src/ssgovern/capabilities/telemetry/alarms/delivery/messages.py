@@ -12,6 +12,7 @@ from email.message import EmailMessage
 from email.policy import SMTP
 from typing import Any, NamedTuple
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice, Sendable
 from ssgovern.capabilities.telemetry.alarms.wording import (
@@ -28,7 +29,9 @@ REFRESH_MS = 60_000
 _VALID_MS = 5 * REFRESH_MS
 _MARK = "[ss-govern]"
 _SHOWN_CHARS_MAX = 200
-_LACKS_CHANGES = "some recent changes could not be looked up: run", "部分最近的变更未能查到：请运行"
+_LACKS_CHANGES = Text(
+    "some recent changes could not be looked up: run", "部分最近的变更未能查到：请运行"
+)
 
 
 class MessageDraft(NamedTuple):
@@ -68,7 +71,7 @@ class MessageDraft(NamedTuple):
                 when = "几乎同时" if is_chinese else "at about the same time"
             what = ": ".join(filter(None, (change.service, change.text[is_chinese])))
             undo = self.link(change.path) or change.undo_command
-            verb = ("undo", "撤销") if change.undo_command else ("see", "查看")
+            verb = Text("undo", "撤销") if change.undo_command else Text("see", "查看")
             way_back = undo and f" | {verb[is_chinese]}: {undo}"
             lines.append(f"{when}, {what}{way_back}")
         if entry.lacks_changes:

@@ -14,6 +14,7 @@ from typing import Literal
 
 from pydantic import Field
 
+from ssgovern.bilingual import Text
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmRecord, Bilingual, QueuedNotice
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.server.health.findings import LEVELS, Finding, Level
@@ -161,10 +162,10 @@ def _notice(
     finding: OpenFinding, change: Literal["firing", "resolved"], detail: str, wall_ms: int
 ) -> FindingNotice:
     english, chinese = finding.problem
-    title, lines = (f"RESOLVED: {english}", f"已恢复：{chinese}"), []
+    title, lines = Text(f"RESOLVED: {english}", f"已恢复：{chinese}"), []
     if change == "firing":
         level = _LEVELS_IN_CHINESE[finding.level]
-        title = f"{finding.level.upper()}: {english}", f"{level}：{chinese}"
+        title = Text(f"{finding.level.upper()}: {english}", f"{level}：{chinese}")
         lines = [(detail, detail), finding.remedy] if detail else [finding.remedy]
     return FindingNotice(
         id=f"{finding.key}/{finding.since_ms}/{finding.level}/{change}",

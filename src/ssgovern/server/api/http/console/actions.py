@@ -11,12 +11,13 @@ from typing import NamedTuple
 from starlette.types import Scope
 
 from ssgovern import limits
+from ssgovern.bilingual import Language
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.api.http.console.texts import Language, say
+from ssgovern.server.api.http.console.texts import say
 from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client
 from ssgovern.server.api.http.endpoints.writes import change
 from ssgovern.server.api.http.problems import RefusedError

@@ -13,12 +13,13 @@ from urllib.parse import parse_qs, parse_qsl
 from starlette.types import Receive, Scope
 
 from ssgovern import limits
+from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnavailableError
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.console.query_cache import QueryCache
 from ssgovern.server.api.http.console.rendering import Renderer
-from ssgovern.server.api.http.console.texts import LANGUAGES, Language, language_of
+from ssgovern.server.api.http.console.texts import language_of
 from ssgovern.server.api.http.console.views import TableQuery
 from ssgovern.server.service.access import Principal
 

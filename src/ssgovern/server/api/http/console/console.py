@@ -17,6 +17,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from ssgovern import limits
+from ssgovern.bilingual import LANGUAGES
 from ssgovern.components import as_component
 from ssgovern.core.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
@@ -74,7 +75,6 @@ from ssgovern.server.api.http.console.rendering import (
 )
 from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, action_response, html
 from ssgovern.server.api.http.console.summary import ClusterSummary
-from ssgovern.server.api.http.console.texts import LANGUAGES
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import RefusedError, refusal
 from ssgovern.server.health.findings import Health

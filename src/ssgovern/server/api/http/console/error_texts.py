@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from ssgovern.bilingual import Language
 from ssgovern.errors import ErrorCode, SsGovernError
-from ssgovern.server.api.http.console.texts import Language
 
 IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
     ErrorCode.INVALID_ARGUMENT: (

@@ -60,7 +60,7 @@ class ConsoleExtension(NamedTuple):
     pages: Component[Callable[[Site], None]] = None
     """The function that adds the capability's pages and actions to the site."""
     texts: Mapping[str, tuple[str, str]] = {}
-    """Texts by key, as (English, Chinese).
+    """Texts by key, each a `Text` or a plain pair (English, Chinese).
 
     The text `done_WORD` is the audit phrase for entries whose action is WORD. Its placeholder
     `{name}` is the entry's target.

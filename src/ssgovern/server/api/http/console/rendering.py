@@ -20,6 +20,7 @@ from jinja2.bccache import Bucket
 from markupsafe import Markup
 
 from ssgovern import limits
+from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.components import as_component
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
@@ -28,7 +29,7 @@ from ssgovern.server.api.http.console.assets import Assets
 from ssgovern.server.api.http.console.authors import shown_author
 from ssgovern.server.api.http.console.error_texts import fault
 from ssgovern.server.api.http.console.extensions import extensions
-from ssgovern.server.api.http.console.texts import LANGUAGES, TEXTS, Language, say
+from ssgovern.server.api.http.console.texts import TEXTS, say
 from ssgovern.transport.worker_queue import WorkerQueue
 
 log = logging.getLogger("ssgovern.http")
