@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from ssgovern.bilingual import LANGUAGES, Language, Text
 from ssgovern.sdk.rules.enforcers.reports import ENFORCERS
 from ssgovern.sdk.rules.enforcers.support import Enforcer
 from ssgovern.sdk.rules.language.fields import declared_fields
@@ -14,21 +15,22 @@ _PAGES = "en/reference/rule-fields.md", "zh/reference/rule-fields.md"
 _MARK = "<!-- scripts/rule_fields.py writes the rest of this page. -->"
 
 
-def _cell(enforcer: Enforcer, path: str, language: int) -> str:
+def _cell(enforcer: Enforcer, path: str, language: Language) -> str:
     if not enforcer.lists(path):
         return "–"
     condition = enforcer.conditions.get(path) or enforcer.conditions.get(path.rpartition(".")[0])
-    return (condition or ("Yes", "是"))[language]
+    return (condition or Text("Yes", "是")).of(language)
 
 
 def pages() -> Iterator[tuple[Path, str]]:
     """Yield each page with the text that it should have."""
-    for language, name in enumerate(_PAGES):
-        head = [*(("Field", "Meaning"), ("字段", "含义"))[language], *(e.title for e in ENFORCERS)]
+    for language, name in zip(LANGUAGES, _PAGES, strict=True):
+        head = [each.of(language) for each in (Text("Field", "字段"), Text("Meaning", "含义"))]
+        head += [each.title for each in ENFORCERS]
         rows = [head, ["---"] * len(head)]
         for path, field in declared_fields().items():
             cells = (_cell(each, path, language) for each in ENFORCERS)
-            rows.append([f"`{path}`", field.label[language], *cells])
+            rows.append([f"`{path}`", field.label.of(language), *cells])
         start = (_DOCS / name).read_text("utf-8").partition(_MARK)[0]
         yield _DOCS / name, f"{start}{_MARK}\n\n" + "".join(f"| {' | '.join(e)} |\n" for e in rows)
 

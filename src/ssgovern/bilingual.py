@@ -6,6 +6,7 @@ have the same placeholders.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Literal, NamedTuple
 
 Language = Literal["en", "zh"]
@@ -21,3 +22,11 @@ class Text(NamedTuple):
     def of(self, language: Language) -> str:
         """Return the half in one language."""
         return self.zh if language == "zh" else self.en
+
+
+COMMA, COLON, SEMICOLON = Text(", ", "，"), Text(": ", "："), Text("; ", "；")
+
+
+def in_both(word: Callable[[Language], str]) -> Text:
+    """Return the text that a function words in each language."""
+    return Text(word("en"), word("zh"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS, DeploymentLedger
 from ssgovern.capabilities.rollouts.deployments.model import (
@@ -49,7 +50,7 @@ def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
         if event.percent == percent and event is not rollout.verdict:
             continue
         percent = event.percent
-        english, chinese = (wording.change(rollout, event, language) for language in (0, 1))
+        english, chinese = (wording.change(rollout, event, language) for language in LANGUAGES)
         change = SystemChange(
             id=f"rollout:{'/'.join(key)}:{rollout.number}:{event.time_ms}",
             time_ms=event.time_ms,
@@ -112,7 +113,7 @@ async def _judged(cluster: ClusterClient, changes: list[SystemChange]) -> list[S
                 change.time_ms,
                 is_exact=source == "start",
             )
-            texts = {"verdict_text": nearest.sentence(), "verdict_text_zh": nearest.sentence(1)}
+            texts = {"verdict_text": nearest.sentence(), "verdict_text_zh": nearest.sentence("zh")}
             change = change.model_copy(update={"verdict": nearest.verdict, **texts})
         judged.append(change)
     return judged

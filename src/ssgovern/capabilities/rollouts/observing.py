@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import LANGUAGES, Language, Text, in_both
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.judging import verdicts
@@ -40,8 +40,6 @@ from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 from ssgovern.server.api.cluster_client import ClusterClient
 
 T = TypeVar("T")
-_Text = Callable[[int], str]
-"""Returns a sentence in a language."""
 
 
 class Roster:
@@ -182,22 +180,20 @@ class TelemetryObserver:
         verdict = rollout.verdict
         assert verdict is not None, "only outcomes are told"
         title, line = partial(wording.change, rollout, verdict), partial(wording.outcome, rollout)
-        more = zip(*(verdicts.notes(rollout, language) for language in (0, 1)), strict=True)
-        await self._notify(rollout, "", verdict.time_ms, title, [(line(0), line(1)), *more])
+        more = zip(*(verdicts.notes(rollout, language) for language in LANGUAGES), strict=True)
+        await self._notify(rollout, "", verdict.time_ms, title, [in_both(line), *more])
 
     async def tell_to_stop(self, rollout: Rollout) -> None:
         """Ask the receivers to stop a worker's new instances. Repeating this sends it once."""
         strike = next(each for each in reversed(rollout.events) if each.new is not None)
-        lines = [(wording.event(rollout, strike, 0), wording.event(rollout, strike, 1))]
+        lines = [in_both(partial(wording.event, rollout, strike))]
         title = partial(wording.stop_them, rollout)
         await self._notify(rollout, f":strike {rollout.strikes}", strike.time_ms, title, lines)
 
     async def tell_stall(self, rollout: Rollout, now_ms: int) -> None:
         """Send the receivers what the present step waits for. Repeating this sends it once."""
         title, line = partial(wording.stall, rollout), partial(wording.waiting, rollout)
-        await self._notify(
-            rollout, f":{stalled_step(rollout)}", now_ms, title, [(line(0), line(1))]
-        )
+        await self._notify(rollout, f":{stalled_step(rollout)}", now_ms, title, [in_both(line)])
 
     async def tell_yield(self, rollout: Rollout, since_ms: int) -> None:
         """Tell the receivers that the hold has yielded. Repeating this sends it once."""
@@ -231,8 +227,8 @@ class TelemetryObserver:
         rollout: Rollout,
         suffix: str,
         time_ms: int,
-        title: _Text,
-        lines: list[tuple[str, str]],
+        title: Callable[[Language], str],
+        lines: Sequence[tuple[str, str]],
     ) -> None:
         notice = Notice(
             id=f"rollout:{item_of(rollout.key)}:{rollout.number}{suffix}",
@@ -240,8 +236,8 @@ class TelemetryObserver:
             namespace=rollout.namespace,
             service=rollout.service,
             time_ms=time_ms,
-            title=(f"{rollout.service}: {title(0)}", f"{rollout.service}: {title(1)}"),
-            lines=lines,
+            title=in_both(lambda language: f"{rollout.service}: {title(language)}"),
+            lines=[*lines],
             path=wording.page_of(rollout.key),
         )
         await AlarmOperations(self._telemetry, self._cluster, None).notify(notice)

@@ -1,13 +1,10 @@
-"""Sentences about a rollout, in English and Chinese, for the command, the console and messages.
-
-Pure. `language` is 0 for English and 1 for Chinese.
-"""
+"""Sentences about a rollout, for the command, the console and messages. Pure."""
 
 from __future__ import annotations
 
 from urllib.parse import quote
 
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import COLON, COMMA, SEMICOLON, Language, Text
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
@@ -377,44 +374,43 @@ def page_of(key: ServiceKey) -> str:
     return "/rollouts/" + "/".join(quote(each, safe="") for each in key)
 
 
-def state(rollout: Rollout | RolloutEvent, language: int = 0) -> str:
+def state(rollout: Rollout | RolloutEvent, language: Language = "en") -> str:
     """Name a state."""
     is_serving = isinstance(rollout, Rollout) and rollout.still_serves
-    return (_STILL_SERVES if is_serving else _STATES[rollout.state])[language]
+    return (_STILL_SERVES if is_serving else _STATES[rollout.state]).of(language)
 
 
-def new_name(rollout: Rollout, language: int = 0) -> str:
+def new_name(rollout: Rollout, language: Language = "en") -> str:
     """Name the new version."""
     return rollout.plan.to or _item_version(rollout.new_config, language)
 
 
-def old_name(rollout: Rollout, language: int = 0) -> str:
+def old_name(rollout: Rollout, language: Language = "en") -> str:
     """Name the old version."""
     if rollout.plan.config:
         return _item_version(rollout.old_config, language)
-    unnamed = Text("the old version", "旧版本")[language]
+    unnamed = Text("the old version", "旧版本").of(language)
     return ", ".join(each or unnamed for each in rollout.old_versions) or unnamed
 
 
-def _item_version(number: int, language: int) -> str:
-    return f"{Text('version', '版本')[language]} {number}"
+def _item_version(number: int, language: Language) -> str:
+    return f"{Text('version', '版本').of(language)} {number}"
 
 
-def title(rollout: Rollout, language: int = 0) -> str:
+def title(rollout: Rollout, language: Language = "en") -> str:
     """Say what is rolled out."""
     new = f"{rollout.plan.config} {new_name(rollout, language)}".lstrip()
-    return Text(f"rollout {rollout.number} to {new}", f"第 {rollout.number} 次发布：{new}")[
-        language
-    ]
+    text = Text(f"rollout {rollout.number} to {new}", f"第 {rollout.number} 次发布：{new}")
+    return text.of(language)
 
 
-def steps(rollout: Rollout, language: int = 0) -> list[str]:
+def steps(rollout: Rollout, language: Language = "en") -> list[str]:
     """Name each step."""
-    words = {"confirm": Text("confirm", "确认")[language], ALL: Text("all", "全量")[language]}
+    words = {"confirm": Text("confirm", "确认").of(language), ALL: Text("all", "全量").of(language)}
     return [words.get(each) or f"{each:g}%" for each in rollout.plan.steps]
 
 
-def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
+def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     """Say why an event happened; empty if it followed the plan."""
     text = _filled(_SIGNS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
     if event.is_shared:
@@ -424,14 +420,14 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: int) -> str:
     elif event.new_on_route is not None and not event.new_on_route.signs and event.sign == "4xx":
         text = _filled(_LOST_ROUTE, rollout, language, event.route)
     elif event.route:
-        text += _ON_ROUTE[language].format(event.route)
+        text += _ON_ROUTE.of(language).format(event.route)
     if event.sign:
-        text += Text(f" (sign: {event.sign})", f"（迹象：{event.sign}）")[language]
+        text += Text(f" (sign: {event.sign})", f"（迹象：{event.sign}）").of(language)
     elif event.state == "retiring" and not text and (why := why_unjudged(rollout)):
         text = _filled(_UNJUDGED[why], rollout, language, "")
-    if event.by and language:
-        return f"{text}（{event.by}）" if text else event.by
-    return f"{text} by {event.by}".lstrip() if event.by else text
+    by = event.by
+    signed = Text(f"{text} by {by}".lstrip(), f"{text}（{by}）" if text else by)
+    return signed.of(language) if by else text
 
 
 def why_unjudged(rollout: Rollout) -> str:
@@ -440,19 +436,19 @@ def why_unjudged(rollout: Rollout) -> str:
     return rollout.unjudged or "no-baseline" * is_unjudged
 
 
-def _serving(happened: RolloutEvent) -> tuple[str, str]:
+def _serving(happened: RolloutEvent) -> Text:
     """Name the outcome of a rollback that has no old instance to go to."""
     return _BAD_AND_SERVES if happened.cause in ("failing", "slow", "alarm") else _STILL_SERVES
 
 
-def _maybe_alone(happened: RolloutEvent) -> tuple[str, str] | None:
+def _maybe_alone(happened: RolloutEvent) -> Text | None:
     if not happened.is_alone:
         return None
     is_verdict = happened.state == "reverting"
     return _serving(happened) if is_verdict else _EVENTS_ALONE.get(happened.state)
 
 
-def event(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
+def event(rollout: Rollout, happened: RolloutEvent, language: Language = "en") -> str:
     """Say what happened, why, and on what counts."""
     has_passed = happened.state == "preparing" and happened.new is not None and not happened.cause
     texts = _PASSED if has_passed else _EVENTS.get(happened.state, _STATES[happened.state])
@@ -460,17 +456,17 @@ def event(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
     return _explained(_filled(texts, rollout, language, ""), rollout, happened, language)
 
 
-def change(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
+def change(rollout: Rollout, happened: RolloutEvent, language: Language = "en") -> str:
     """Describe a move of the traffic for the list of changes."""
-    what = Text(f"{happened.percent:g}% of the traffic", f"{happened.percent:g}% 的流量")[language]
+    what = Text("{:g}% of the traffic", "{:g}% 的流量").of(language).format(happened.percent)
     if happened.state != "shifting":
         texts = _maybe_alone(happened) or _OUTCOMES.get(happened.state, _STATES[happened.state])
         what = _filled(texts, rollout, language, "")
     reason = _cause(rollout, happened.model_copy(update={"by": ""}), language)
-    return Text(", ", "，")[language].join(filter(None, (title(rollout, language), what, reason)))
+    return COMMA.of(language).join(filter(None, (title(rollout, language), what, reason)))
 
 
-def warnings(rollout: Rollout, language: int = 0) -> list[str]:
+def warnings(rollout: Rollout, language: Language = "en") -> list[str]:
     """Word what limits a rollout, until its verdict."""
     found = {each.kind: each.detail for each in rollout.warnings} | rollout.cautions
     if "dubbo" in found and found["dubbo"] == found.get("callers"):
@@ -485,30 +481,30 @@ def warnings(rollout: Rollout, language: int = 0) -> list[str]:
     return [_filled(_WARNINGS[each], rollout, language, found[each]) for each in known]
 
 
-def kept_out(rollout: Rollout, language: int = 0) -> str:
+def kept_out(rollout: Rollout, language: Language = "en") -> str:
     """Say which versions get no calls, and how to let one in."""
     if not (out := rollout.kept_out):
         return ""
     command = command_line(rollout.key, "rollout admit", rollout.service, out[-1])
-    return _KEPT_OUT[language].format(names=", ".join(reversed(out)), command=command)
+    return _KEPT_OUT.of(language).format(names=", ".join(reversed(out)), command=command)
 
 
-def hold(rollout: Rollout, language: int = 0) -> str:
+def hold(rollout: Rollout, language: Language = "en") -> str:
     """Say what has become of the team's own route; empty if it has none."""
     if (taken := rollout.takeover) is None:
         return ""
     how = "steers" if rollout.hold is None else "yields" if taken.yielded_ms else "holds"
-    return _TAKEOVER[how][language].format(rule=taken.rule, held=", ".join(taken.holds))
+    return _TAKEOVER[how].of(language).format(rule=taken.rule, held=", ".join(taken.holds))
 
 
-def readers(rollout: Rollout, language: int = 0) -> str:
+def readers(rollout: Rollout, language: Language = "en") -> str:
     """Name the other services that follow the item."""
     watched = [each for each in rollout.readers if each not in rollout.unwatched]
     pairs = zip(_READERS, (watched, rollout.unwatched), strict=True)
-    return Text("; ", "；")[language].join(e[language].format(", ".join(n)) for e, n in pairs if n)
+    return SEMICOLON.of(language).join(e.of(language).format(", ".join(n)) for e, n in pairs if n)
 
 
-def stall(rollout: Rollout, language: int = 0) -> str:
+def stall(rollout: Rollout, language: Language = "en") -> str:
     """Say that a rollout does not get on by itself."""
     name, share = title(rollout, language), f"{rollout.percent:g}%"
     if rollout.still_serves and rollout.verdict:
@@ -516,29 +512,28 @@ def stall(rollout: Rollout, language: int = 0) -> str:
     if rollout.awaits_recovery:
         return change(rollout, next(e for e in reversed(rollout.events) if e.is_shared), language)
     if rollout.waits_for in ("counts", "calls", "doubt"):
-        return Text(f"{name} cannot be judged at {share}", f"{name} 在 {share} 时无法评判")[
-            language
-        ]
-    return Text(f"{name} is stalled at {share}", f"{name} 停在了 {share}")[language]
+        text = Text("{} cannot be judged at {}", "{} 在 {} 时无法评判")
+        return text.of(language).format(name, share)
+    return Text(f"{name} is stalled at {share}", f"{name} 停在了 {share}").of(language)
 
 
-def warning(rollout: Rollout, kind: str, language: int = 0) -> str:
+def warning(rollout: Rollout, kind: str, language: Language = "en") -> str:
     """Word one warning that has no detail."""
     return _filled(_WARNINGS[kind], rollout, language, "")
 
 
-def stop_them(rollout: Rollout, language: int = 0) -> str:
+def stop_them(rollout: Rollout, language: Language = "en") -> str:
     """Ask a person to stop the new instances of a worker."""
     return _filled(_STOP_THEM, rollout, language, "")
 
 
-def sign_counts(calls: CallSummary, language: int = 0) -> list[str]:
+def sign_counts(calls: CallSummary, language: Language = "en") -> list[str]:
     """Give the counts behind the other signs that are not zero."""
     found = calls.signs
-    return [text[language].format(found[k]) for k, text in _SIGN_COUNTS.items() if found.get(k)]
+    return [text.of(language).format(found[k]) for k, text in _SIGN_COUNTS.items() if found.get(k)]
 
 
-def waiting(rollout: Rollout, language: int = 0) -> str:
+def waiting(rollout: Rollout, language: Language = "en") -> str:
     """Say what the rollout waits for, or what is left to do."""
     if rollout.problem:
         return rollout.problem
@@ -571,22 +566,22 @@ def counts(
     rollout: Rollout,
     new: CallSummary,
     old: CallSummary,
-    language: int = 0,
+    language: Language = "en",
     *,
     is_shared: bool = False,
 ) -> str:
     """Give the counts of both versions, or of the whole service now and before, in one line."""
     names = new_name(rollout, language), old_side(rollout, old, language)
     if is_shared:
-        names = (("The service", "before"), ("整个服务", "此前"))[language]
-    comma, colon, semicolon = ((", ", ": ", "; "), ("，", "：", "；"))[language]
+        names = Text("The service", "整个服务").of(language), Text("before", "此前").of(language)
+    comma, colon, semicolon = (each.of(language) for each in (COMMA, COLON, SEMICOLON))
 
     def figures(e: CallSummary) -> str:
         failed = Text(
             f"{e.failed} of {e.calls} calls failed", f"{e.calls} 次调用中 {e.failed} 次失败"
         )
-        found = [failed[language]] if e.calls else [Text("no calls", "没有调用")[language]]
-        found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢")[language]] if e.slow else []
+        found = [failed.of(language)] if e.calls else [Text("no calls", "没有调用").of(language)]
+        found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢").of(language)] if e.slow else []
         found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
         return comma.join([*found, *sign_counts(e, language)])
 
@@ -594,13 +589,13 @@ def counts(
     return semicolon.join(f"{name}{colon}{figures(each)}" for name, each in sides)
 
 
-def old_side(rollout: Rollout, old: CallSummary, language: int = 0) -> str:
+def old_side(rollout: Rollout, old: CallSummary, language: Language = "en") -> str:
     """Name the old version, and say if its figures are from before the new one had all traffic."""
     name = old_name(rollout, language)
-    return Text(f"{name} before", f"此前的 {name}")[language] if old.is_before else name
+    return Text(f"{name} before", f"此前的 {name}").of(language) if old.is_before else name
 
 
-def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
+def caveat(rollout: Rollout, new: CallSummary, language: Language = "en") -> str:
     """Say what so few calls could not have shown."""
     name, share = new_name(rollout, language), f"{100 * new.failing_at_most:.2g}"
     if (rollout.is_alone or rollout.is_worker) and not new.calls:
@@ -617,10 +612,10 @@ def caveat(rollout: Rollout, new: CallSummary, language: int = 0) -> str:
             f"{new.calls} calls cannot rule out that {name} fails up to {share}% of its calls",
             f"{new.calls} 次调用不能排除 {name} 的失败率高达 {share}%",
         )
-    return texts[language]
+    return texts.of(language)
 
 
-def outcome(rollout: Rollout, language: int = 0) -> str:
+def outcome(rollout: Rollout, language: Language = "en") -> str:
     """Say how a decided rollout has ended, and why."""
     verdict = rollout.verdict
     assert verdict is not None, "only decided rollouts have an outcome"
@@ -628,34 +623,32 @@ def outcome(rollout: Rollout, language: int = 0) -> str:
     return _explained(_filled(texts, rollout, language, ""), rollout, verdict, language)
 
 
-def grounds(rollout: Rollout, happened: RolloutEvent, language: int = 0) -> str:
+def grounds(rollout: Rollout, happened: RolloutEvent, language: Language = "en") -> str:
     """Give only the cause of an event, and its counts."""
     return _explained("", rollout, happened, language)
 
 
-def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: int) -> str:
-    parts = [
-        Text(": ", "：")[language].join(filter(None, (what, _cause(rollout, happened, language))))
-    ]
+def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: Language) -> str:
+    parts = [COLON.of(language).join(filter(None, (what, _cause(rollout, happened, language))))]
     new, old = happened.new, happened.old
     if happened.new_on_route and happened.old_on_route:
         on_route = counts(rollout, happened.new_on_route, happened.old_on_route, language)
-        parts.append(Text("On that route, {}", "该路由上，{}")[language].format(on_route))
+        parts.append(Text("On that route, {}", "该路由上，{}").of(language).format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):
         parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared))
-    return Text(". ", "。")[language].join(filter(None, parts))
+    return Text(". ", "。").of(language).join(filter(None, parts))
 
 
-def _filled(texts: tuple[str, str], rollout: Rollout, language: int, detail: str) -> str:
+def _filled(texts: Text, rollout: Rollout, language: Language, detail: str) -> str:
     plan, new, old = rollout.plan, new_name(rollout, language), old_name(rollout, language)
     winner, loser = (new, old) if rollout.state in PROMOTED else (old, new)
-    return texts[language].format(
+    return texts.of(language).format(
         new=new,
         old=old,
         winner=winner,
         loser=loser,
         detail=detail,
-        named=detail and Text(": ", "：")[language] + detail,
+        named=detail and COLON.of(language) + detail,
         namespace=rollout.namespace,
         running=rollout.running_new,
         wanted=rollout.wanted_new,

@@ -146,7 +146,7 @@ def _further_steps(steps: Sequence[ExplainedStep], rules: model.RuleSet) -> list
     return [
         ExplainedStep(
             places[rule.id],
-            f"{declared[path].label[0].lower()}: {_value(declared[path], value)}",
+            f"{declared[path].label.en.lower()}: {_value(declared[path], value)}",
             rule.id,
         )
         for rule in (*rules.lanes, *rules.limits, *rules.breakers, *rules.routes, *rules.calls)

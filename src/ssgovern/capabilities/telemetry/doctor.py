@@ -95,24 +95,7 @@ def check_running(listed: Sequence[pb.CollectorAddress], facts: Facts) -> Iterat
     own = {*map(child_id, wanted), *(each.id for each in listed if not each.port)}
     cut_off = _behind_broken_links(facts)
     for id_ in sorted(own - {each.id for each in listed if each.port}):
-        if id_ in cut_off:
-            yield about_collector("collector-down.link", id_)
-            continue
-        problem = f"the collector {id_} is not running"
-        remedy = (
-            "if its node has just joined, wait a few seconds. Otherwise read the node's log: the"
-            " collector has crashed, hangs, or lacks the extra `telemetry`. Alarms are evaluated"
-            " only while a collector runs."
-        )
-        chinese = (
-            f"采集器 {id_} 没有运行",
-            (
-                "如果它的节点刚加入集群，请等待几秒。否则请查看节点日志：采集器可能已崩溃、卡住，"
-                "或缺少附加项 `telemetry`。只有采集器运行时才会评估告警。"
-            ),
-        )
-        down = about_collector("collector-down", id_)
-        yield replace(down, problem=problem, remedy=remedy, chinese=chinese)
+        yield about_collector(f"collector-down.{'link' if id_ in cut_off else 'child'}", id_)
     for each in listed:
         if each.port and not each.is_available:
             wording = "collector-down.link" if each.id in cut_off else "collector-down"

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.bilingual import Language
 from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
@@ -117,7 +118,7 @@ def of_overview(_site: Site, call: ConsoleCall) -> dict[str, object]:
     return {"key": _key_in_query(call), "filters": table_query_of(call)}
 
 
-def _words_of(row: RuleRow, language: str) -> str:
+def _words_of(row: RuleRow, language: Language) -> str:
     return " ".join((row.rule.id, row.rule.note, row.sentence(language), row.yaml)).casefold()
 
 

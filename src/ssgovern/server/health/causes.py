@@ -27,7 +27,7 @@ def cause_among(causes: Container[str]) -> str:
 
 def remedy_for(cause: str) -> str:
     """Return the English remedy for a cause, or nothing if it has none of its own."""
-    return WORDING[f"unreachable.{cause}"][1] if cause in _WITH_REMEDY else ""
+    return WORDING[f"unreachable.{cause}"][1].en if cause in _WITH_REMEDY else ""
 
 
 def with_causes(findings: Sequence[Finding]) -> Iterator[Finding]:

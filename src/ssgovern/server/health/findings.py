@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from ssgovern.bilingual import Language, Text
 from ssgovern.server.health.wording import WORDING
 from ssgovern.wire.pb import health_pb2
 
@@ -44,7 +45,7 @@ class Finding:
         """Whether the cluster is not good."""
         return self.level in ("bad", "degraded")
 
-    def said(self, language: str) -> tuple[str, str]:
+    def said(self, language: Language) -> tuple[str, str]:
         """Return the problem and the remedy in `en` or `zh`. A remedy may have several lines."""
         return self.chinese if language == "zh" and self.chinese else (self.problem, self.remedy)
 
@@ -60,9 +61,9 @@ def found(
     """Word a finding in both languages. The part of `wording` before a dot names the check."""
     ids = tuple(sorted(set(nodes)))
     values |= {"nodes": named(ids), "ids": "、".join(map(str, ids))}
-    problem, remedy, *chinese = (text.format(**values) for text in WORDING[wording])
+    problem, remedy = (Text(*(e.format(**values) for e in text)) for text in WORDING[wording])
     check = wording.partition(".")[0]
-    return Finding(check, level, problem, remedy, detail, ids, (chinese[0], chinese[1]))
+    return Finding(check, level, problem.en, remedy.en, detail, ids, (problem.zh, remedy.zh))
 
 
 def named(nodes: Iterable[int]) -> str:

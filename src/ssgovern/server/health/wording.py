@@ -1,4 +1,4 @@
-"""The problem and the remedy of each finding of the verdict: in English, then in Chinese.
+"""The problem and the remedy of each finding of the verdict.
 
 `{nodes}` is `node 1` or `nodes 1, 2`, and `{ids}` the bare ids.
 """
@@ -103,7 +103,7 @@ _CAUSES = {
     ),
 }
 
-_PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
+WORDING = {
     # --- placement
     "not-founded": (
         Text("not founded yet, {noun} {names} missing", "集群尚未建立，缺少候选节点 {names}"),
@@ -503,6 +503,16 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
         _FREE,
     ),
+    "collector-down.child": (
+        Text("the collector {name} is not running", "采集器 {name} 没有运行"),
+        Text(
+            "if its node has just joined, wait a few seconds. Otherwise read the node's log: the"
+            " collector has crashed, hangs, or lacks the extra `telemetry`. Alarms are evaluated"
+            " only while a collector runs.",
+            "如果它的节点刚加入集群，请等待几秒。否则请查看节点日志：采集器可能已崩溃、卡住，"
+            "或缺少附加项 `telemetry`。只有采集器运行时才会评估告警。",
+        ),
+    ),
     "collector-down": (
         Text("the collector {name} is down", "采集器 {name} 已停止"),
         Text(
@@ -560,9 +570,4 @@ _PAIRS: dict[str, tuple[tuple[str, str], tuple[str, str]]] = {
         ),
         Text("finish the upgrade, one node at a time.", "请逐个节点完成升级。"),
     ),
-}
-
-WORDING = {
-    name: (problem[0], remedy[0], problem[1], remedy[1])
-    for name, (problem, remedy) in _PAIRS.items()
 }

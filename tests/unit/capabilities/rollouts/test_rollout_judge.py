@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.judging import verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
@@ -61,7 +62,7 @@ class Release:
                 machine.advance(self.rollout, seen)
             stored = self.rollout.model_dump_json(exclude_defaults=True)
             self.rollout = Rollout.model_validate_json(stored)
-            assert all(wording.waiting(self.rollout, each) is not None for each in (0, 1))
+            assert all(wording.waiting(self.rollout, each) is not None for each in LANGUAGES)
         return self.rollout.state, self.rollout.percent
 
     def serve(
@@ -100,7 +101,7 @@ class Release:
         return [(each.sign, each.route) for each in self.rollout.events if each.sign]
 
     def notes(self) -> str:
-        assert len(verdicts.notes(self.rollout, 1)) == len(verdicts.notes(self.rollout))
+        assert len(verdicts.notes(self.rollout, "zh")) == len(verdicts.notes(self.rollout))
         return " ".join(verdicts.notes(self.rollout))
 
 
@@ -111,7 +112,7 @@ def test_a_rare_route_decides_and_is_named(how: str) -> None:
     assert run.strikes() == [(how.replace("gone", "4xx"), "GET /export")] * 2
     words = "no longer serves the route" if how == "gone" else "on the route"
     assert f"{words} GET /export" in wording.outcome(run.rollout)
-    assert "GET /export" in wording.outcome(run.rollout, 1)
+    assert "GET /export" in wording.outcome(run.rollout, "zh")
     assert "GET /export" in [row[0] for row in verdicts.route_rows(run.rollout)]
 
 

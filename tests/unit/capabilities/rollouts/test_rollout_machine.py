@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from ssgovern import Instance
+from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import observing, wording
 from ssgovern.capabilities.rollouts.judging import baseline, verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
@@ -57,7 +58,7 @@ class Run:
             self.now_ms += 10_000
             fields = {"new": 2, "old": 2, "behind": None, "counts": self._calls} | seen
             machine.advance(rollout, Seen(self.now_ms, **fields))
-            assert all(wording.waiting(rollout, each) is not None for each in (0, 1))
+            assert all(wording.waiting(rollout, each) is not None for each in LANGUAGES)
         return rollout.state, rollout.percent
 
     def obey(self, command: Any) -> None:
@@ -257,7 +258,7 @@ def test_each_sign_rolls_back_and_is_named(sign: str, steps: list[Any]) -> None:
     assert run.wait(400, SIGNS[sign]) == ("rolled-back", 0)
     assert [each.sign for each in run.rollout.events if each.cause] == [sign, sign]
     assert f"(sign: {sign})" in wording.outcome(run.rollout)
-    assert sign in wording.outcome(run.rollout, 1)
+    assert sign in wording.outcome(run.rollout, "zh")
 
 
 @pytest.mark.parametrize("sign", [each for each in SIGNS if each != "silent"])

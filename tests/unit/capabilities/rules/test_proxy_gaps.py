@@ -77,7 +77,7 @@ def test_a_report_fits_its_limit_and_the_manual_has_the_table() -> None:
     script = runpy.run_path(str(Path(__file__).parents[4] / "scripts/rule_fields.py"))
     for path, text in script["pages"]():
         assert path.read_text("utf-8") == text, "run scripts/rule_fields.py"
-    assert all(len(each.label) == 2 for each in declared_fields().values())
+    assert all(all(each.label) for each in declared_fields().values())
 
 
 def test_a_field_that_is_only_declared_is_enforced_by_nobody(

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from string import Formatter
 
 import pytest
 from support.health_reports import DAY_MS, NOW_MS, Reports, sound
 
 from ssgovern.server.health.findings import Health, rated
 from ssgovern.server.health.nodes import check_nodes
-from ssgovern.server.health.wording import WORDING
 from ssgovern.wire.pb import health_pb2 as pb
 
 
@@ -122,10 +120,3 @@ def test_ports_may_differ_in_number_but_not_in_being_open() -> None:
     for report in reports[1:]:
         report.facts.settings["node.machine"] = "shared"
     assert verdict(reports).findings == ()
-
-
-def test_every_finding_is_worded_in_both_languages() -> None:
-    """The Chinese texts are Chinese, and all four are valid templates."""
-    for name, texts in WORDING.items():
-        assert all(list(Formatter().parse(text)) for text in texts), name
-        assert [text.isascii() for text in texts] == [True, True, False, False], name

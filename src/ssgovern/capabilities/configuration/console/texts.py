@@ -5,50 +5,8 @@ from __future__ import annotations
 from ssgovern.bilingual import Text
 from ssgovern.capabilities.configuration.content.left_out import REASONS
 
-_REASONS_IN_CHINESE = {
-    "empty": "文件为空",
-    "system": "由操作系统添加",
-    "hidden": "隐藏文件或备份文件",
-    "link": "符号链接",
-    "outside": "不在所导入的目录中",
-    "no_file": "元数据中列出了它，但压缩包中没有该文件",
-    "not_apollo": "名称不是 APPLICATION+CLUSTER+NAMESPACE",
-    "environment": "其他环境",
-    "cipher": "Nacos 导出时已将其解密；请用 ss-govern config import --secret 'cipher-*' 导入",
-    "encrypted": "Nacos 加密存储了它；请在 Nacos 控制台导出",
-    "tenant": "Nacos 的另一个命名空间；用 --tenant 选择",
-    "secret": "密文；可用 ss-govern config copy 复制",
-    "no_right": "密文；读取它需要 config-read-secret 权限",
-    "trial": "其灰度版本；当前版本已包含",
-    "name": "其名称不能用作 zip 文件中的路径",
-    "folder": "此目录被视为压缩包的顶层",
-    "linked": "只含覆盖其他应用公共 namespace 的键",
-    "gone": "已被删除",
-    "no_match": "不含该文本（区分大小写）",
-    "not_replaced": "密文；请单独编辑",
-    "nacos_group": "导入到分组 default，Nacos 客户端从这里读取",
-    "nacos_namespace": (
-        "请求此命名空间的 Nacos 客户端读取的是配置 nacos.namespace 指定的命名空间，通常为 default；"
-        "要供它们使用，请导入到该命名空间"
-    ),
-    "not_searched": "不在搜索路径中；请把 Config Server 的 search-paths 传给 --search-paths",
-    "not_properties": "Spring Cloud Config 端口只提供 .yml、.yaml 和 .properties 文件",
-    "other_application": "Config Server 不会为所在目录对应的应用加载此文件",
-    "branches": "只导入已检出的文件；main 和 master 以外的 label 请检出后用 -g LABEL 导入",
-    "winner": "Config Server 优先使用靠后的搜索路径，而配置项没有目录；请删除不应生效的键",
-    "file_gone": "文件不存在或为空，但客户端仍会得到此配置项；可用 ss-govern config delete 删除",
-    "renamed": "已改名，因为只有所在目录对应的应用读取它",
-    "cipher_value": "不解密 {cipher} 值；请改为明文并用 --secret 导入，或给应用配置 encrypt.key",
-    "config_import": "spring.config.import 会导致客户端出错；请改用 spring.cloud.config.name",
-    "profile_include": "profile 文档中不允许 spring.profiles.include；请改用 spring.profiles.group",
-    "cloud_platform": "on-cloud-platform 由客户端判断；使用 bootstrap.yml 的客户端总会应用该文档",
-    "not_latin": "Config Server 按 Latin-1 读取 .properties 会产生乱码；客户端现在得到的是原文",
-    "nacos_merged": "压缩包中还有 DEFAULT_GROUP；两个分组将合为一个",
-    "as_text": "语法有误，已作为文本导入",
-}
-
 TEXTS = {
-    **{f"transfer_{kind}": (text, _REASONS_IN_CHINESE[kind]) for kind, text in REASONS.items()},
+    **{f"transfer_{kind}": text for kind, text in REASONS.items()},
     "role_is_config_reader": Text("reads configuration", "读取配置"),
     "role_is_config_publisher": Text("also publishes configuration", "还可发布配置"),
     "config": Text("Configuration", "配置"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import groupby
 
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import Language, Text
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.telemetry.answers import CallPoint, CallSeriesList
@@ -20,7 +20,7 @@ from ssgovern.server.api.http.console.site import Site
 _MARGIN_MS = 12 * limits.ROLLOUT_INTERVAL_MS
 
 
-async def charts_of(site: Site, rollout: Rollout, language: int) -> list[LineChart]:
+async def charts_of(site: Site, rollout: Rollout, language: Language) -> list[LineChart]:
     """Return the two charts, or none if no call was counted. Raises SsGovernError."""
     now_ms = site.backend.runtime.wall_ms()
     until_ms = min(now_ms, rollout.since_ms + _MARGIN_MS) if rollout.is_over else now_ms
@@ -33,7 +33,7 @@ async def charts_of(site: Site, rollout: Rollout, language: int) -> list[LineCha
 
 
 def _drawn(
-    rollout: Rollout, window: TimeWindow, calls: CallSeriesList, language: int
+    rollout: Rollout, window: TimeWindow, calls: CallSeriesList, language: Language
 ) -> list[LineChart]:
     before = rollout.baseline.before if rollout.baseline else None
 
@@ -45,7 +45,7 @@ def _drawn(
         }
         if before and before.calls:
             times = sorted({point.time_ms for each in calls.series for point in each.points})
-            named[Text("baseline", "基线")[language]] = [(each, usual) for each in times]
+            named[Text("baseline", "基线").of(language)] = [(each, usual) for each in times]
         return named
 
     moves = [next(alike) for _, alike in groupby(rollout.events, lambda each: each.percent)][1:]

@@ -71,10 +71,6 @@ def add(site: Site) -> None:
     site.on("POST", f"/do{_SERVICE}/{{n}}/{{step}}/{{do}}", partial(_steer, site))
 
 
-def _language(call: ConsoleCall) -> int:
-    return int(call.renderer.language == "zh")
-
-
 async def _newest(
     site: Site, call: ConsoleCall, namespace: str = "", within_ms: int = 0
 ) -> list[Rollout] | SsGovernError:
@@ -101,7 +97,7 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
     else:
         found.sort(key=lambda each: (each.is_over, not _needs_person(each)))
-        piece = call.renderer.piece("rollout_list", found, wording, _language(call), "")
+        piece = call.renderer.piece("rollout_list", found, wording, call.renderer.language, "")
     return View({"rollouts": wrapped("rollouts", piece)})
 
 
@@ -118,7 +114,7 @@ async def _running(site: Site, call: ConsoleCall) -> OverviewPart:
         for each in filter(_needs_person, running)
     ]
     running.sort(key=lambda each: not _needs_person(each))
-    values = running[:_RUNNING_MAX], wording, _language(call), "/rollouts?ns=*"
+    values = running[:_RUNNING_MAX], wording, call.renderer.language, "/rollouts?ns=*"
     return OverviewPart(call.renderer.piece("rollout_list", *values), notes=reasons(waiting))
 
 
@@ -159,7 +155,7 @@ async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
         return Markup()
     is_past = rollout.is_tidy and site.backend.runtime.wall_ms() - rollout.since_ms > _SHOWN_MS
     rights = {each: is_granted(call, f"config-{each}") for each in ("publish", "approve")}
-    values = rollout, wording, _language(call), rights
+    values = rollout, wording, call.renderer.language, rights
     if is_past:
         return call.renderer.piece("rollout_kept_out", *values)
     return call.renderer.piece("rollout_panel", *values, verdicts)
@@ -174,7 +170,9 @@ async def _history(site: Site, call: ConsoleCall) -> View:
     if isinstance(found, SsGovernError):
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
     else:
-        piece = call.renderer.piece("rollout_history", found.rollouts, wording, _language(call))
+        piece = call.renderer.piece(
+            "rollout_history", found.rollouts, wording, call.renderer.language
+        )
         if found.rollouts:
             drawn = await _charts(site, call, found.rollouts[0])
     pieces = {"rollouts": piece, "rollout-charts": drawn}
@@ -182,8 +180,8 @@ async def _history(site: Site, call: ConsoleCall) -> View:
 
 
 async def _charts(site: Site, call: ConsoleCall, rollout: Rollout) -> Markup:
-    ask = partial(charts.charts_of, site, rollout, _language(call))
-    drawn = await call.queries.briefly(("rollout charts", rollout.key, _language(call)), ask)
+    ask = partial(charts.charts_of, site, rollout, call.renderer.language)
+    drawn = await call.queries.briefly(("rollout charts", rollout.key, call.renderer.language), ask)
     if isinstance(drawn, SsGovernError):
         return call.renderer.piece("rollout_fault", call.renderer.fault(drawn))
     return call.renderer.piece("rollout_charts", drawn)
@@ -252,7 +250,9 @@ async def _admit(site: Site, call: ConsoleCall) -> Response:
     rollout = await operations_for(site, call.scope).command(key_of(call), asked)
     call.queries.forget(("rollout", rollout.key))
     note_changed(call.scope, [(version, "kept out", "admitted")])
-    return action_response(Text(f"{version} is let in", f"已放行 {version}")[_language(call)])
+    return action_response(
+        Text(f"{version} is let in", f"已放行 {version}").of(call.renderer.language)
+    )
 
 
 def _told(call: ConsoleCall, rollout: Rollout) -> Response:
@@ -260,7 +260,7 @@ def _told(call: ConsoleCall, rollout: Rollout) -> Response:
         call.queries.forget((kind, rollout.key))
     call.queries.forget(("newest rollouts", "", 0))
     note_changed(call.scope, [(wording.title(rollout), "", rollout.state)])
-    language = _language(call)
+    language = call.renderer.language
     return action_response(
         f"{wording.title(rollout, language)} · {wording.state(rollout, language)}"
     )

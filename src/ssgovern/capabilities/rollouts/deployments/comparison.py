@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ssgovern.bilingual import in_both
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments import model
 from ssgovern.capabilities.rollouts.judging import baseline
@@ -83,4 +84,4 @@ class DeploymentComparison:
         else:
             self.give_up("few-calls")
             return
-        deployment.detail = wording.grounds(rollout, event, 0), wording.grounds(rollout, event, 1)
+        deployment.detail = in_both(lambda language: wording.grounds(rollout, event, language))

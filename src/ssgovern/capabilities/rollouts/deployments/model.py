@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import COLON, Language, Text
 from ssgovern.capabilities.rollouts.judging.tally import Record
 from ssgovern.model import ServiceKey
 
@@ -36,10 +36,10 @@ class Deployment(Record):
     detail: tuple[str, str] = ("", "")
     """The reason or the figures, in English and Chinese."""
 
-    def sentence(self, language: int = 0) -> str:
+    def sentence(self, language: Language = "en") -> str:
         """Word the verdict."""
-        parts = _VERDICTS[self.verdict][language], self.detail[language]
-        return Text(": ", "：")[language].join(filter(None, parts))
+        parts = _VERDICTS[self.verdict].of(language), Text(*self.detail).of(language)
+        return COLON.of(language).join(filter(None, parts))
 
 
 class Deployments(Record):

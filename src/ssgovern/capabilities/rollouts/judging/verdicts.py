@@ -1,13 +1,10 @@
-"""What a verdict shows besides its outcome: the routes, and what was not judged. Pure.
-
-`language` is 0 for English and 1 for Chinese.
-"""
+"""What a verdict shows besides its outcome: the routes, and what was not judged. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import COMMA, SEMICOLON, Language, Text
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.judging import signs
 from ssgovern.capabilities.rollouts.judging.tally import CallSum, RouteSum
@@ -81,7 +78,7 @@ _TEXTS = {
 }
 
 
-def route_rows(rollout: Rollout, language: int = 0) -> list[list[str]]:
+def route_rows(rollout: Rollout, language: Language = "en") -> list[list[str]]:
     """Return a row for each version of a few routes: the most suspect first, then the busiest.
 
     The columns are the route, the version, and the calls: all, failed, 4xx, redirected and slow.
@@ -102,23 +99,23 @@ def route_rows(rollout: Rollout, language: int = 0) -> list[list[str]]:
     ]
 
 
-def notes(rollout: Rollout, language: int = 0) -> list[str]:
+def notes(rollout: Rollout, language: Language = "en") -> list[str]:
     """Return what a person must know after a verdict. After a promotion: what was not judged."""
-    named = _TEXTS["alarms"][language].format(", ".join(rollout.alarms))
+    named = _TEXTS["alarms"].of(language).format(", ".join(rollout.alarms))
     return [named] * bool(rollout.alarms) + _notes(rollout, language)
 
 
-def _notes(rollout: Rollout, language: int) -> list[str]:
+def _notes(rollout: Rollout, language: Language) -> list[str]:
     if rollout.still_serves:
-        return [_TEXTS["serving"][language].format(old=wording.old_name(rollout, language))]
+        return [_TEXTS["serving"].of(language).format(old=wording.old_name(rollout, language))]
     if rollout.state not in PROMOTED:
         is_running = rollout.is_worker and rollout.plan.to and not rollout.is_tidy
         return [_sentence(wording.stop_them(rollout, language), language)] if is_running else []
     if wording.why_unjudged(rollout) and not rollout.tally.new.calls:
         return []
-    tally, comma = rollout.tally, Text(", ", "，")[language]
+    tally, comma = rollout.tally, COMMA.of(language)
     unseen = [
-        _TEXTS["route"][language].format(name=e.name, new=e.new.calls, old=e.old.calls)
+        _TEXTS["route"].of(language).format(name=e.name, new=e.new.calls, old=e.old.calls)
         for e in sorted(_routes(rollout), key=lambda each: (each.new.calls, -each.old.calls))
         if e.new.calls < _HARDLY_CALLS
     ]
@@ -144,7 +141,7 @@ def _notes(rollout: Rollout, language: int) -> list[str]:
     sentences.append(wording.readers(rollout, language))
     return [
         *(_sentence(each, language) for each in sentences if each),
-        *(_TEXTS[k][language].format(detail=e, **names) for k, e in details.items() if e),
+        *(_TEXTS[k].of(language).format(detail=e, **names) for k, e in details.items() if e),
     ]
 
 
@@ -152,7 +149,7 @@ def _routes(rollout: Rollout) -> list[RouteSum]:
     return [each for key, each in rollout.tally.routes.items() if key]
 
 
-def _worse(rollout: Rollout, language: int) -> Iterator[str]:
+def _worse(rollout: Rollout, language: Language) -> Iterator[str]:
     """Describe the differences that chance hardly explains, but that stayed below a threshold."""
     tally = rollout.tally
     rows: list[tuple[str, CallSum, CallSum]] = [("", tally.new, tally.old)]
@@ -164,16 +161,18 @@ def _worse(rollout: Rollout, language: int) -> Iterator[str]:
                 continue
             odds = sign.tolerated * new.calls / old.calls
             if signs.mean(signs.likelihoods(new.bad, old.bad, odds)) >= signs.CALM:
-                place = name and _TEXTS["place"][language].format(name)
-                yield _TEXTS["event"][language].format(
-                    sign=sign.name, place=place, new=new, old=old
+                place = name and _TEXTS["place"].of(language).format(name)
+                yield (
+                    _TEXTS["event"]
+                    .of(language)
+                    .format(sign=sign.name, place=place, new=new, old=old)
                 )
 
 
-def _listed(items: list[str], language: int) -> str:
-    more = [_TEXTS["more"][language].format(len(items) - _NAMED_MAX)] * (len(items) > _NAMED_MAX)
-    return Text("; ", "；")[language].join([*items[:_NAMED_MAX], *more])
+def _listed(items: list[str], language: Language) -> str:
+    more = [_TEXTS["more"].of(language).format(len(items) - _NAMED_MAX)] * (len(items) > _NAMED_MAX)
+    return SEMICOLON.of(language).join([*items[:_NAMED_MAX], *more])
 
 
-def _sentence(text: str, language: int) -> str:
-    return f"{text}。" if language else f"{text[:1].upper()}{text[1:]}."
+def _sentence(text: str, language: Language) -> str:
+    return Text(f"{text[:1].upper()}{text[1:]}.", f"{text}。").of(language)

@@ -8,45 +8,47 @@ from ssgovern.bilingual import Text
 from ssgovern.capabilities.rules.console.fields import FORMS
 from ssgovern.sdk.rules.language.fields import field_at
 
-_FIELDS: dict[str, tuple[str, ...]] = {
+_FIELDS = {
     # The inputs that differ from a declared field, as NAME or KIND_NAME: their label and help.
     "entry_path": (
-        *Text("Paths", "路径"),
-        "As clients request them. /orders/* matches everything below /orders/. Empty: all paths.",
-        "客户端请求的路径。/orders/* 匹配 /orders/ 下的所有路径。留空表示全部路径。",
+        Text("Paths", "路径"),
+        Text(
+            "As clients request them. /orders/* matches everything below /orders/. Empty: all"
+            " paths.",
+            "客户端请求的路径。/orders/* 匹配 /orders/ 下的所有路径。留空表示全部路径。",
+        ),
     ),
     "route_headers": (
-        *Text("Headers", "请求头"),
-        (
+        Text("Headers", "请求头"),
+        Text(
             "Only requests with these headers, as name=value. Other requests still reach every "
-            "version, until you add a second split for them."
-        ),
-        (
+            "version, until you add a second split for them.",
             "仅限带这些请求头的请求，写成 名称=值。在为其他请求另建一条分流规则之前，"
-            "它们仍会到达所有版本。"
+            "它们仍会到达所有版本。",
         ),
     ),
-    "version": ("Version", "目标版本", "The version to send calls to.", "调用要发往的版本。"),
+    "version": (
+        Text("Version", "目标版本"),
+        Text("The version to send calls to.", "调用要发往的版本。"),
+    ),
     "percent": (
-        *Text("Share of the calls", "流量比例"),
-        "In percent, such as 10. Empty: all calls.",
-        "百分比，例如 10。留空表示全部调用。",
+        Text("Share of the calls", "流量比例"),
+        Text("In percent, such as 10. Empty: all calls.", "百分比，例如 10。留空表示全部调用。"),
     ),
     "rest": (
-        *Text("Version for the remaining calls", "其余流量的版本"),
-        "Empty: the other running versions.",
-        "留空表示其他运行中的版本。",
+        Text("Version for the remaining calls", "其余流量的版本"),
+        Text("Empty: the other running versions.", "留空表示其他运行中的版本。"),
     ),
     "retries": (
-        *Text("Retries", "重试次数"),
-        "After the first attempt, from 0 to 9. Empty: one.",
-        "不含首次尝试，0 到 9。留空表示 1 次。",
+        Text("Retries", "重试次数"),
+        Text(
+            "After the first attempt, from 0 to 9. Empty: one.",
+            "不含首次尝试，0 到 9。留空表示 1 次。",
+        ),
     ),
     "hosts": (
-        "Hosts",
-        "域名",
-        "Without a port. Empty: every host.",
-        "不含端口。留空表示全部域名。",
+        Text("Hosts", "域名"),
+        Text("Without a port. Empty: every host.", "不含端口。留空表示全部域名。"),
     ),
 }
 _GROUPS = {
@@ -89,13 +91,13 @@ _CHOICES = {
 }
 
 
-def _texts_of(kind: str) -> Iterator[tuple[str, tuple[str, str]]]:
+def _texts_of(kind: str) -> Iterator[tuple[str, Text]]:
     for each in FORMS[kind]:
         texts = _FIELDS.get(f"{kind}_{each.name}") or _FIELDS.get(each.name)
-        label, help_ = (texts[:2], texts[2:]) if texts else field_at(kind, each.path)[2:]
-        for what, pair in (("field", label), ("help", help_)):
-            if pair:
-                yield f"rules_{what}_{kind}_{each.name}", (pair[0], pair[1])
+        label, help_ = texts or field_at(kind, each.path)[2:]
+        for what, text in (("field", label), ("help", help_)):
+            if text.en:
+                yield f"rules_{what}_{kind}_{each.name}", text
 
 
 TEXTS = {

@@ -100,8 +100,8 @@ def _text(renderer: Renderer, what: str, kind: str, field: RuleField) -> str:
 def _choice(renderer: Renderer, value: str) -> str:
     if value not in METRIC_WORDS:
         return renderer.say(f"rules_choice_{value}")
-    words = METRIC_WORDS[value][renderer.language == "zh"].removeprefix("the ")
-    return words if renderer.language == "zh" else words[0].upper() + words[1:]
+    words = METRIC_WORDS[value].en.removeprefix("the ")
+    return METRIC_WORDS[value]._replace(en=words[0].upper() + words[1:]).of(renderer.language)
 
 
 def in_form(renderer: Renderer, kind: str, error: InvalidArgumentError) -> InvalidArgumentError:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from ssgovern.bilingual import Language
 from ssgovern.capabilities.rules.checking.yaml_edits import rewritten
 from ssgovern.capabilities.rules.console import canaries, forms, sentences
 from ssgovern.capabilities.rules.console.fields import STICKY
@@ -29,7 +30,7 @@ class RuleRow(NamedTuple):
     state: str
     """on, off or ended."""
 
-    def sentence(self, language: str) -> str:
+    def sentence(self, language: Language) -> str:
         """Say what the rule does, and to which requests."""
         return sentences.sentence(self.rule, language)
 

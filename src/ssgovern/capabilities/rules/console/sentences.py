@@ -9,13 +9,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import COMMA, SEMICOLON, Language, Text
 from ssgovern.sdk.rules.language import alarm_conditions, model
 from ssgovern.sdk.rules.language.values import pause, share
 
 _BORDER = re.compile(r"(?<=[一-鿿])(?=[!-~])|(?<=[!-~])(?=[一-鿿])")
-_UNITS = ((86_400, "d", "天"), (3_600, "h", "小时"), (60, "min", "分钟"), (1, "s", "秒"))
-_PERIODS = {
+_UNITS = (
+    (86_400, Text("d", "天")),
+    (3_600, Text("h", "小时")),
+    (60, Text("min", "分钟")),
+    (1, Text("s", "秒")),
+)
+_PERIODS: dict[float, Text] = {
     1: Text("a second", "每秒"),
     60: Text("a minute", "每分钟"),
     3_600: Text("an hour", "每小时"),
@@ -34,7 +39,12 @@ _ENFORCERS = {
     "caller": Text("caller", "调用方进程"),
     "gateway": Text("gateway", "网关"),
 }
-_SUBJECTS = {"route": "接口", "version": "版本", "instance": "实例", "machine": "机器"}
+_SUBJECTS = {
+    "route": Text("route", "接口"),
+    "version": Text("version", "版本"),
+    "instance": Text("instance", "实例"),
+    "machine": Text("machine", "机器"),
+}
 _STRATEGIES = {
     "weighted-random": Text("choose instances at random, by weight", "按权重随机选择实例"),
     "round-robin": Text("choose instances in turn", "轮询选择实例"),
@@ -73,30 +83,32 @@ METRIC_WORDS = {
 }
 
 
-def sentence(rule: model.Rule, language: str) -> str:
+def sentence(rule: model.Rule, language: Language) -> str:
     """Say what a rule does, and to which requests."""
-    return _Writer(language == "zh").sentence(rule)
+    return _Writer(language).sentence(rule)
 
 
 class _Writer:
     """Writes the phrases of one language. A clause begins with a small letter."""
 
-    def __init__(self, is_chinese: bool) -> None:
-        self._is_chinese = is_chinese
+    def __init__(self, language: Language) -> None:
+        self._language = language
 
-    def w(self, english: str, chinese: str) -> str:
-        return chinese if self._is_chinese else english
+    def say(self, text: Text, *values: object) -> str:
+        words = text.of(self._language)
+        return words.format(*values) if values else words
 
     def sentence(self, rule: model.Rule) -> str:
-        w = self.w
-        text = w("; ", "；").join(self._clauses(rule)) or w("use the defaults", "使用默认设置")
+        say = self.say
+        clauses = (say(each) if isinstance(each, Text) else each for each in self._clauses(rule))
+        text = say(SEMICOLON).join(clauses) or say(Text("use the defaults", "使用默认设置"))
         hosts = rule.hosts if isinstance(rule, model.EntryRule) else ()
         if rule.match != model.ALWAYS or hosts:
             which = self.requests(rule.match, hosts)
-            text = w(f"for {which}: {text}", f"对于{which}：{text}")
-        return w(f"{text[0].upper()}{text[1:]}.", f"{_spaced(text)}。")
+            text = say(Text(f"for {which}: {text}", f"对于{which}：{text}"))
+        return say(Text(f"{text[0].upper()}{text[1:]}.", f"{_spaced(text)}。"))
 
-    def _clauses(self, rule: model.Rule) -> Iterable[str]:
+    def _clauses(self, rule: model.Rule) -> Iterable[Text | str]:
         match rule:
             case model.RouteRule():
                 return self._route(rule)
@@ -117,27 +129,28 @@ class _Writer:
             case _:
                 assert isinstance(rule, model.ConsumerRule), "there is no other kind of rule"
                 keys = _counted(len(rule.keys), "API key")
-                return [self.w(f"accept {keys}", f"接受 {len(rule.keys)} 个 API 密钥")]
+                return [Text(f"accept {keys}", f"接受 {len(rule.keys)} 个 API 密钥")]
 
     # --- values ----------------------------------------------------------------------------
 
     def _list(self, parts: Iterable[str]) -> str:
-        return self.w(", ", "、").join(parts)
+        return self.say(Text(", ", "、")).join(parts)
 
     def _percent(self, fraction: float) -> str:
-        return f"{100 * fraction:.4g}" + self.w(" %", "%")
+        return f"{100 * fraction:.4g}" + self.say(Text(" %", "%"))
 
     def _time(self, seconds: float) -> str:
-        for length, english, chinese in _UNITS:
+        for length, text in _UNITS:
             if seconds >= length and (length == 1 or not seconds % length):
-                return f"{seconds / length:g} {self.w(english, chinese)}"
-        return f"{1000 * seconds:g} {self.w('ms', '毫秒')}"
+                return f"{seconds / length:g} {self.say(text)}"
+        return f"{1000 * seconds:g} {self.say(Text('ms', '毫秒'))}"
 
     def _patterns(self, patterns: model.Patterns) -> str:
-        wanted = self.w(" or ", " 或 ").join(each for each in patterns if each[:1] != "!")
+        wanted = self.say(Text(" or ", " 或 ")).join(each for each in patterns if each[:1] != "!")
         if not (but := self._list(each[1:] for each in patterns if each[:1] == "!")):
             return wanted
-        return self.w(f"{wanted or 'any'} except {but}", f"{wanted or '任意值'}（{but} 除外）")
+        wanted = wanted or self.say(Text("any", "任意值"))
+        return self.say(Text("{} except {}", "{}（{} 除外）"), wanted, but)
 
     def _labels(self, labels: model.Labels) -> str:
         return self._list(f"{name}={self._patterns(each)}" for name, each in labels)
@@ -145,197 +158,208 @@ class _Writer:
     def _instances(self, labels: model.Labels) -> str:
         match labels:
             case [("version", [version])] if version[:1] == "!":
-                return self.w(f"versions other than {version[1:]}", f"{version[1:]} 以外的版本")
+                return self.say(Text("versions other than {}", "{} 以外的版本"), version[1:])
             case [("version", versions)]:
                 return self._patterns(versions)
             case _:
                 named = self._labels(labels)
-                return self.w(f"the instances with {named}", f"带 {named} 的实例")
+                return self.say(Text(f"the instances with {named}", f"带 {named} 的实例"))
 
     def _key(self, key: model.Key) -> str:
         source, _, name = key.partition(":")
-        return self.w(*_KEYS[source]).format(name)
+        return self.say(_KEYS[source], name)
 
     def _instead(self, fallback: str, answer: model.CannedAnswer | None) -> str:
         if fallback:
-            return self.w(f"use the fallback {fallback}", f"使用降级函数 {fallback}")
+            return self.say(Text(f"use the fallback {fallback}", f"使用降级函数 {fallback}"))
         answer = answer or model.CannedAnswer()
         body = answer.body.decode(errors="replace")
         shown = f"{answer.status} {body[:60]}{'…' * (len(body) > 60)}".strip()
-        return self.w(f"answer {shown}", f"应答 {shown}")
+        return self.say(Text(f"answer {shown}", f"应答 {shown}"))
 
     def requests(self, match: model.Match, hosts: model.Patterns = ()) -> str:
-        w, one = self.w, self._patterns
+        say, one = self.say, self._patterns
         parts = [
-            w(english, chinese).format(value)
-            for value, english, chinese in (
-                (one(match.path), "to {}", "路径为 {}"),
-                (one(hosts), "at {}", "主机名为 {}"),
-                (one(match.rpc), "to the RPC method {}", "RPC 方法为 {}"),
-                (one(match.caller), "from {}", "来自 {}"),
-                (self._labels(match.caller_labels), "from callers with {}", "调用方带标签 {}"),
-                (one(match.ip), "from the addresses {}", "来自地址 {}"),
-                (one(match.lane), "in the lane {}", "在泳道 {} 中"),
-                (self._labels(match.headers), "with the header {}", "带请求头 {}"),
-                (self._labels(match.query), "with the parameter {}", "带查询参数 {}"),
-                (self._labels(match.cookies), "with the cookie {}", "带 Cookie {}"),
+            say(text, value)
+            for value, text in (
+                (one(match.path), Text("to {}", "路径为 {}")),
+                (one(hosts), Text("at {}", "主机名为 {}")),
+                (one(match.rpc), Text("to the RPC method {}", "RPC 方法为 {}")),
+                (one(match.caller), Text("from {}", "来自 {}")),
                 (
-                    w(" or ", "或").join(map(self.requests, match.any)),
-                    "that are ({})",
-                    "属于（{}）",
+                    self._labels(match.caller_labels),
+                    Text("from callers with {}", "调用方带标签 {}"),
                 ),
-                (match.not_ and self.requests(match.not_), "but not ({})", "不属于（{}）"),
+                (one(match.ip), Text("from the addresses {}", "来自地址 {}")),
+                (one(match.lane), Text("in the lane {}", "在泳道 {} 中")),
+                (self._labels(match.headers), Text("with the header {}", "带请求头 {}")),
+                (self._labels(match.query), Text("with the parameter {}", "带查询参数 {}")),
+                (self._labels(match.cookies), Text("with the cookie {}", "带 Cookie {}")),
+                (
+                    say(Text(" or ", "或")).join(map(self.requests, match.any)),
+                    Text("that are ({})", "属于（{}）"),
+                ),
+                (match.not_ and self.requests(match.not_), Text("but not ({})", "不属于（{}）")),
             )
             if value
         ]
-        noun = f"{one(match.method)} {w('requests', '请求')}".strip()
+        noun = f"{one(match.method)} {say(Text('requests', '请求'))}".strip()
         if not parts:
-            return noun if match.method else w("all requests", "所有请求")
-        return w(" ".join((noun, *parts)), f"{'、'.join(parts)}的{noun}")
+            return noun if match.method else say(Text("all requests", "所有请求"))
+        return say(Text(" ".join((noun, *parts)), f"{'、'.join(parts)}的{noun}"))
 
     # --- kinds -----------------------------------------------------------------------------
 
-    def _route(self, rule: model.RouteRule) -> Iterator[str]:
-        w, total = self.w, sum(each.weight for each in rule.split)
+    def _route(self, rule: model.RouteRule) -> Iterator[Text | str]:
+        say, total = self.say, sum(each.weight for each in rule.split)
         if rule.to:
-            yield w("send all calls to {}", "全部调用发往{}").format(self._instances(rule.to))
+            yield say(Text("send all calls to {}", "全部调用发往{}"), self._instances(rule.to))
         if sides := [(self._percent(e.weight / total), self._instances(e.to)) for e in rule.split]:
-            first, *others = (w("{} to {}", "{} 发往{}").format(*each) for each in sides)
-            yield w(", ", "，").join((w(f"send {first}", first), *others))
+            first, *others = (say(Text("{} to {}", "{} 发往{}"), *each) for each in sides)
+            yield say(COMMA).join((say(Text(f"send {first}", first)), *others))
         if rule.sticky:
             key = self._key(rule.sticky)
-            yield w(f"keep each {key} on one side", f"{key}相同的请求固定在同一侧")
+            yield Text(f"keep each {key} on one side", f"{key}相同的请求固定在同一侧")
         if rule.otherwise == "fail":
-            yield w("fail if there is no such instance", "没有这样的实例时调用失败")
+            yield Text("fail if there is no such instance", "没有这样的实例时调用失败")
         if rule.mirror:
             part, to = self._percent(rule.mirror.share), self._instances(rule.mirror.to)
-            yield w(f"copy {part} to {to}", f"将 {part} 的调用复制到{to}")
+            yield Text(f"copy {part} to {to}", f"将 {part} 的调用复制到{to}")
         if fault := rule.fault:
             part, delay = self._percent(fault.share), self._time(fault.delay_s)
             if fault.delay_s:
-                yield w(f"delay {part} of the calls by {delay}", f"将 {part} 的调用延迟 {delay}")
+                yield Text(f"delay {part} of the calls by {delay}", f"将 {part} 的调用延迟 {delay}")
             if fault.answer:
                 answer = self._instead("", fault.answer)
-                yield w(f"{answer} to {part} of the calls", f"对 {part} 的调用直接{answer}")
+                yield Text(f"{answer} to {part} of the calls", f"对 {part} 的调用直接{answer}")
 
-    def _call(self, rule: model.CallRule) -> Iterator[str]:
-        w = self.w
+    def _call(self, rule: model.CallRule) -> Iterator[Text | str]:
+        say = self.say
         if rule.timeout_s:
-            yield w("time out after {}", "{}后超时").format(self._time(rule.timeout_s))
+            yield say(Text("time out after {}", "{}后超时"), self._time(rule.timeout_s))
         if rule.attempt_timeout_s:
             each = self._time(rule.attempt_timeout_s)
-            yield w(f"give each attempt {each}", f"每次尝试最多 {each}")
+            yield Text(f"give each attempt {each}", f"每次尝试最多 {each}")
         if (retry := rule.retry) and retry.attempts > 1:
             on = [each for each in retry.on if each != "timeout" or rule.attempt_timeout_s]
-            causes = self._list(on) or w("nothing", "（无）")
+            causes = self._list(on) or say(Text("nothing", "（无）"))
             n, methods = retry.attempts - 1, self._list(retry.methods)
             times = "once" if n == 1 else f"up to {n} times"
-            yield w(
+            yield Text(
                 f"retry {times} on {causes} (methods {methods})",
                 f"遇到 {causes} 时最多重试 {n} 次（方法 {methods}）",
             )
         elif retry:
-            yield w("never retry", "不重试")
+            yield Text("never retry", "不重试")
         if (balance := rule.balance) and balance.key:
             key = self._key(balance.key)
-            yield w(f"keep each {key} at one instance", f"{key}相同的请求发往同一实例")
+            yield Text(f"keep each {key} at one instance", f"{key}相同的请求发往同一实例")
         elif balance and balance.by in _STRATEGIES:
-            yield w(*_STRATEGIES[balance.by])
+            yield _STRATEGIES[balance.by]
         if balance and balance.warmup_s:
-            yield w("warm new instances up for {}", "新实例预热 {}").format(
-                self._time(balance.warmup_s)
+            yield say(
+                Text("warm new instances up for {}", "新实例预热 {}"), self._time(balance.warmup_s)
             )
         if balance and balance.near == "none":
-            yield w("ignore zones", "不优先同可用区")
+            yield Text("ignore zones", "不优先同可用区")
         if rule.connections:
             most = rule.connections.max
-            yield w(
+            yield Text(
                 f"open at most {most} connections to an instance", f"每个实例最多 {most} 个连接"
             )
 
-    def _limit(self, rule: model.LimitRule) -> Iterator[str]:
-        w, n = self.w, rule.concurrency
+    def _limit(self, rule: model.LimitRule) -> Iterator[Text | str]:
+        say, n = self.say, rule.concurrency
         if rule.rate:
             n, length = rule.rate.calls, self._time(rule.rate.per_s)
-            known = rule.rate.per_s in _PERIODS
-            per = w(*_PERIODS[int(rule.rate.per_s)]) if known else w(f"in {length}", f"每 {length}")
-            text = w(f"at most {_counted(n, 'request')} {per}", f"{per}最多 {n} 个请求")
+            per = say(_PERIODS.get(rule.rate.per_s, Text(f"in {length}", f"每 {length}")))
+            text = say(Text(f"at most {_counted(n, 'request')} {per}", f"{per}最多 {n} 个请求"))
         elif rule.adaptive:
             median = self._time(rule.adaptive.median_s)
-            text = w(
-                f"as many requests at once as keep the median latency at {median}",
-                f"自动调整并发数，使延迟中位数保持在 {median}",
+            text = say(
+                Text(
+                    f"as many requests at once as keep the median latency at {median}",
+                    f"自动调整并发数，使延迟中位数保持在 {median}",
+                )
             )
         elif n:
-            text = w(f"at most {_counted(n, 'request')} at once", f"最多同时处理 {n} 个请求")
+            text = say(
+                Text(f"at most {_counted(n, 'request')} at once", f"最多同时处理 {n} 个请求")
+            )
         else:
-            yield w("reject every request", "拒绝所有请求")
+            yield Text("reject every request", "拒绝所有请求")
             return
-        if keys := w(" and ", "和").join(map(self._key, rule.by)):
-            text = w(f"{text} for each {keys},", f"按{keys}分别计数，{text}")
-        who = w(*_ENFORCERS[rule.at])
+        if keys := say(Text(" and ", "和")).join(map(self._key, rule.by)):
+            text = say(Text(f"{text} for each {keys},", f"按{keys}分别计数，{text}"))
+        who = say(_ENFORCERS[rule.at])
         if rule.shared:
-            yield w(f"{text} over all {who}s together", f"{text}（所有{who}合计）")
+            yield Text(f"{text} over all {who}s together", f"{text}（所有{who}合计）")
         else:
-            yield w(f"{text} in each {who}", f"{text}（每个{who}单独计算）")
+            yield Text(f"{text} in each {who}", f"{text}（每个{who}单独计算）")
         if rule.burst:
-            yield w(f"allow bursts of {rule.burst}", f"允许突发 {rule.burst} 个")
+            yield Text(f"allow bursts of {rule.burst}", f"允许突发 {rule.burst} 个")
         if rule.wait_s:
-            yield w("let others wait for {}", "其余请求最多排队 {}").format(self._time(rule.wait_s))
+            yield say(
+                Text("let others wait for {}", "其余请求最多排队 {}"), self._time(rule.wait_s)
+            )
 
-    def _breaker(self, rule: model.BreakerRule) -> Iterator[str]:
-        w, when, causes = self.w, rule.open_when, []
+    def _breaker(self, rule: model.BreakerRule) -> Iterator[Text | str]:
+        say, when, causes = self.say, rule.open_when, []
         if when.ratio:
             part, n, within = self._percent(when.ratio), when.of_at_least, self._time(when.within_s)
             causes.append(
-                w(
-                    f"{part} of at least {n} calls fail within {within}",
-                    f"{within}内至少 {n} 次调用中有 {part} 失败",
+                say(
+                    Text(
+                        f"{part} of at least {n} calls fail within {within}",
+                        f"{within}内至少 {n} 次调用中有 {part} 失败",
+                    )
                 )
             )
         if when.in_a_row:
-            causes.append(w("{} calls in a row fail", "连续 {} 次调用失败").format(when.in_a_row))
-        cause, whom = w(", or ", "或").join(causes), w(*_BROKEN[rule.level])
+            causes.append(say(Text("{} calls in a row fail", "连续 {} 次调用失败"), when.in_a_row))
+        cause, whom = say(Text(", or ", "或")).join(causes), say(_BROKEN[rule.level])
         length = self._time(rule.open_for_s)
-        yield w(f"stop calling {whom} for {length} when {cause}", f"{cause}时，熔断{whom} {length}")
+        yield Text(
+            f"stop calling {whom} for {length} when {cause}", f"{cause}时，熔断{whom} {length}"
+        )
         if rule.failure.slower_than_s:
             slow = self._time(rule.failure.slower_than_s)
-            yield w(f"count calls slower than {slow} as failed", f"慢于 {slow}的调用算作失败")
+            yield Text(f"count calls slower than {slow} as failed", f"慢于 {slow}的调用算作失败")
         if rule.fallback or rule.answer:
-            yield w("meanwhile {}", "期间{}").format(self._instead(rule.fallback, rule.answer))
+            yield say(Text("meanwhile {}", "期间{}"), self._instead(rule.fallback, rule.answer))
 
-    def _switch(self, rule: model.SwitchRule) -> Iterator[str]:
-        w, instead = self.w, self._instead(rule.fallback, rule.answer)
-        yield w(f"while on, {instead} instead of calling", f"开启期间不调用服务，直接{instead}")
+    def _switch(self, rule: model.SwitchRule) -> Iterator[Text | str]:
+        say, instead = self.say, self._instead(rule.fallback, rule.answer)
+        yield Text(f"while on, {instead} instead of calling", f"开启期间不调用服务，直接{instead}")
         if rule.auto:
-            yield w("turn on while the alarm {} fires", "告警 {} 触发时开启").format(
-                rule.auto.alarm
+            yield say(
+                Text("turn on while the alarm {} fires", "告警 {} 触发时开启"), rule.auto.alarm
             )
 
-    def _alarm(self, rule: model.AlarmRule) -> Iterator[str]:
-        w, when = self.w, rule.when
+    def _alarm(self, rule: model.AlarmRule) -> Iterator[Text | str]:
+        say, when = self.say, rule.when
         is_above = when.above is not None
         bound = self._threshold(when, when.above or when.below or 0.0)
-        what = w(*METRIC_WORDS[when.metric])
+        what = say(METRIC_WORDS[when.metric])
         if when.name:
             what = f"{when.name} ({self._list(filter(None, (when.stat, when.where)))})"
-        side = w("is above", "高于") if is_above else w("is below", "低于")
-        text = w(f"{what} {side} {bound}", f"{what}{side} {bound}")
+        side = say(Text("is above", "高于")) if is_above else say(Text("is below", "低于"))
+        text = say(Text(f"{what} {side} {bound}", f"{what}{side} {bound}"))
         if when.metric == "error-ratio" and is_above:
-            text = w(f"more than {bound} of calls fail", text)
+            text = say(Text(f"more than {bound} of calls fail", text))
         if when.on != "service":
-            only = self._patterns(when.only)
-            english = f"the {when.on} {only}" if only else f"any {when.on}"
-            chinese = f"{_SUBJECTS[when.on]} {only}" if only else f"任一{_SUBJECTS[when.on]}"
-            text = w(f"{text} on {english}", f"{chinese}的{text}")
+            on, only = say(_SUBJECTS[when.on]), self._patterns(when.only)
+            which = Text("the {0} {1}", "{0} {1}") if only else Text("any {0}", "任一{0}")
+            place = say(which, on, only)
+            text = say(Text(f"{text} on {place}", f"{place}的{text}"))
         if rule.for_s:
-            text += w(" for {}", "并持续 {}").format(self._time(rule.for_s))
+            text += say(Text(" for {}", "并持续 {}"), self._time(rule.for_s))
         if told := self._list(rule.tell):
-            yield w(f"alert {told} when {text}", f"{text}时，通知 {told}")
+            yield Text(f"alert {told} when {text}", f"{text}时，通知 {told}")
         else:
-            yield w(f"alert in the console only when {text}", f"{text}时，仅在控制台中告警")
+            yield Text(f"alert in the console only when {text}", f"{text}时，仅在控制台中告警")
         if (n := when.of_at_least) > 1:
-            yield w(f"ignore periods with fewer than {n} calls", f"调用少于 {n} 次时不判断")
+            yield Text(f"ignore periods with fewer than {n} calls", f"调用少于 {n} 次时不判断")
 
     def _threshold(self, when: model.AlarmCondition, value: float) -> str:
         read = alarm_conditions.METRICS[when.metric]
@@ -349,46 +373,46 @@ class _Writer:
         unit = ("B", "KiB", "MiB", "GiB", "TiB")[power]
         return f"{value / 1024**power:.4g} {unit}{'/s' * (when.metric in ('network', 'disk-io'))}"
 
-    def _lane(self, rule: model.LaneRule) -> Iterator[str]:
-        w, members = self.w, self._instances(rule.members)
+    def _lane(self, rule: model.LaneRule) -> Iterator[Text | str]:
+        say, members = self.say, self._instances(rule.members)
         for each in rule.enter:
             at, which = self._patterns(each.at), self.requests(each.match)
             if each.share < 1:
-                which = w("{} of {}", "{1}中的 {0}").format(self._percent(each.share), which)
-            yield w(f"at {at}, let in {which}", f"在 {at}，让{which}进入泳道")
-        yield w(f"send the lane's calls to {members}", f"泳道内的调用发往{members}")
+                which = say(Text("{} of {}", "{1}中的 {0}"), self._percent(each.share), which)
+            yield Text(f"at {at}, let in {which}", f"在 {at}，让{which}进入泳道")
+        yield Text(f"send the lane's calls to {members}", f"泳道内的调用发往{members}")
         if rule.otherwise == "fail":
-            yield w("fail if a service has none", "服务没有这样的实例时调用失败")
+            yield Text("fail if a service has none", "服务没有这样的实例时调用失败")
 
-    def _entry(self, rule: model.EntryRule) -> Iterator[str]:
-        w, auth, total = self.w, rule.auth, sum(each.weight for each in rule.sides)
+    def _entry(self, rule: model.EntryRule) -> Iterator[Text | str]:
+        say, auth, total = self.say, rule.auth, sum(each.weight for each in rule.sides)
         targets = [e.target + (e.address.base if e.address else "") for e in rule.branches]
         if rule.sides:
             shares = (self._percent(each.weight / total) for each in rule.sides)
             targets = [f"{to} ({part})" for to, part in zip(targets, shares, strict=True)]
         if any(targets):
-            yield w("forward to {}", "转发到 {}").format(self._list(targets))
+            yield say(Text("forward to {}", "转发到 {}"), self._list(targets))
         elif to := rule.redirect:
             where = to.to or ":".join(str(each) for each in (to.scheme, to.port) if each)
-            yield w(f"redirect to {where}", f"重定向到 {where}")
+            yield Text(f"redirect to {where}", f"重定向到 {where}")
         else:
             yield self._instead("", rule.answer)
         holders = self._list(auth.keys.consumers) if auth.keys else ""
-        for value, english, chinese in (
-            (rule.strip, "remove the prefix {}", "去掉前缀 {}"),
-            (rule.rewrite, "change the path to {}", "路径改写为 {}"),
-            (auth.keys and not holders, "require an API key", "需要 API 密钥"),
-            (holders, "require the API key of {}", "需要 {} 的 API 密钥"),
-            (auth.jwt, "require a token", "需要令牌"),
-            (auth.ask and auth.ask.service, "let {} decide on access", "由 {} 鉴权"),
-            (self._list(rule.allow), "allow only {}", "仅允许 {}"),
-            (self._list(rule.deny), "deny {}", "拒绝 {}"),
-            (rule.https_only, "require HTTPS", "仅限 HTTPS"),
+        for value, text in (
+            (rule.strip, Text("remove the prefix {}", "去掉前缀 {}")),
+            (rule.rewrite, Text("change the path to {}", "路径改写为 {}")),
+            (auth.keys and not holders, Text("require an API key", "需要 API 密钥")),
+            (holders, Text("require the API key of {}", "需要 {} 的 API 密钥")),
+            (auth.jwt, Text("require a token", "需要令牌")),
+            (auth.ask and auth.ask.service, Text("let {} decide on access", "由 {} 鉴权")),
+            (self._list(rule.allow), Text("allow only {}", "仅允许 {}")),
+            (self._list(rule.deny), Text("deny {}", "拒绝 {}")),
+            (rule.https_only, Text("require HTTPS", "仅限 HTTPS")),
         ):
             if value:
-                yield w(english, chinese).format(value)
+                yield say(text, value)
         if any(targets) and not (auth.keys or auth.jwt or auth.ask or rule.allow or rule.deny):
-            yield w("let everyone in", "任何人都可访问")
+            yield Text("let everyone in", "任何人都可访问")
 
 
 def _counted(n: int, noun: str) -> str:

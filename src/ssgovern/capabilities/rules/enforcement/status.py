@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from ssgovern.bilingual import Language
 from ssgovern.capabilities.rules.enforcement.wording import CAUSES, Enforcement
 
 NAMED_MAX = 5
@@ -30,10 +31,10 @@ class Shortfall(NamedTuple):
         """How far these processes enforce the rule."""
         return CAUSES[self.cause].status
 
-    def said(self, language: str = "en") -> tuple[str, str]:
+    def said(self, language: Language = "en") -> tuple[str, str]:
         """Return the reason and the remedy, which may be empty, in `en` or `zh`."""
         cause = CAUSES[self.cause]
-        reason, remedy = cause.chinese if language == "zh" else cause.english
+        reason, remedy = cause.reason.of(language), cause.remedy.of(language)
         return reason.format(detail=self.detail), remedy.format(detail=self.detail)
 
     @property

@@ -4,352 +4,335 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
+from ssgovern.bilingual import Text
+
 Enforcement = Literal["enforced", "partly-enforced", "not-enforced", "unknown"]
 
 
 class ShortfallCause(NamedTuple):
-    """Each language has a reason and a remedy, which may use `{detail}`."""
+    """A reason and a remedy, which may use `{detail}`."""
 
     status: Enforcement
-    english: tuple[str, str]
-    chinese: tuple[str, str]
+    reason: Text
+    remedy: Text = Text("", "")
     is_idle: bool = False
     """Whether this only says that no process would have to apply the rule yet."""
 
 
-def _idle(english: str, chinese: str) -> ShortfallCause:
-    return ShortfallCause("unknown", (english, ""), (chinese, ""), is_idle=True)
+def _idle(reason: Text) -> ShortfallCause:
+    return ShortfallCause("unknown", reason, is_idle=True)
 
 
-_USE_SDK = "Call through the Python SDK, or write the rule without that feature"
-_USE_SDK_ZH = "请通过 Python SDK 调用，或改写规则以避开该特性"
-_GUARD_ENTRANCE = (
-    "Start it with `ss-govern run --proxy --proxy-port PORT`, use the SDK's `govern` or"
-    " the Spring starter, or let requests enter the lane at the gateway"
+_USE_SDK = Text(
+    "Call through the Python SDK, or write the rule without that feature",
+    "请通过 Python SDK 调用，或改写规则以避开该特性",
 )
-_GUARD_ENTRANCE_ZH = (
+_GUARD_ENTRANCE = Text(
+    "Start it with `ss-govern run --proxy --proxy-port PORT`, use the SDK's `govern` or"
+    " the Spring starter, or let requests enter the lane at the gateway",
     "请用 `run --proxy --proxy-port PORT` 启动它，或使用 `govern` 或 Spring starter，"
-    "或把入口移到网关"
+    "或把入口移到网关",
 )
 
 CAUSES = {
-    "no-instances": _idle("the service has no registered instances yet", "该服务还没有注册的实例"),
-    "no-callers": _idle("the service has no known callers yet", "还没有调用方订阅该服务"),
-    "no-gateway": _idle("no gateway needs the rule yet", "还没有网关用到这条规则"),
+    "no-instances": _idle(
+        Text("the service has no registered instances yet", "该服务还没有注册的实例")
+    ),
+    "no-callers": _idle(Text("the service has no known callers yet", "还没有调用方订阅该服务")),
+    "no-gateway": _idle(Text("no gateway needs the rule yet", "还没有网关用到这条规则")),
     "absent-from-group": ShortfallCause(
         "unknown",
-        (
-            "the service has no instances in this group",
-            (
-                "Sentinel gets the rule when the service registers here. If it never registers,"
-                " publish it in the group `default`"
-            ),
-        ),
-        (
-            "该服务在这个分组中没有实例",
+        Text("the service has no instances in this group", "该服务在这个分组中没有实例"),
+        Text(
+            "Sentinel gets the rule when the service registers here. If it never registers,"
+            " publish it in the group `default`",
             "服务注册到这里后，Sentinel 就会收到规则。如果它从不注册，请发布到 `default` 分组",
         ),
     ),
     "dormant": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "the rule was published when Sentinel and Dubbo got only the default group's rules",
-            "Check that it is still right, and publish it again",
-        ),
-        (
             "发布这条规则时，Sentinel 和 Dubbo 只接收默认分组的规则",
-            "请确认它仍然正确，然后重新发布",
+        ),
+        Text(
+            "Check that it is still right, and publish it again", "请确认它仍然正确，然后重新发布"
         ),
     ),
     "several-groups": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "Sentinel and Dubbo ask for rules by name, and this name also registers in {detail}",
-            "Rename one service, or move it to another namespace",
-        ),
-        (
             "Sentinel 和 Dubbo 按名称获取规则，而这个名称也注册在 {detail} 中",
+        ),
+        Text(
+            "Rename one service, or move it to another namespace",
             "请给其中一个服务改名，或把它移到另一个命名空间",
         ),
     ),
     "unguarded-instance": ShortfallCause(
         "not-enforced",
-        (
-            "nothing in this instance applies limits",
-            (
-                "Start it with `ss-govern run --proxy --proxy-port PORT`, wrap the"
-                " application in the SDK's `govern`, or add `at: caller` to the rule"
-            ),
-        ),
-        (
-            "该实例中没有执行限流的组件",
+        Text("nothing in this instance applies limits", "该实例中没有执行限流的组件"),
+        Text(
+            "Start it with `ss-govern run --proxy --proxy-port PORT`, wrap the"
+            " application in the SDK's `govern`, or add `at: caller` to the rule",
             "请用 `run --proxy --proxy-port PORT` 启动它，或使用 `govern`，或写上 `at: caller`",
         ),
     ),
     "unguarded-entrance": ShortfallCause(
         "not-enforced",
-        ("nothing in this instance checks incoming requests for the lane", _GUARD_ENTRANCE),
-        ("该实例中没有组件检查收到的请求是否应进入泳道", _GUARD_ENTRANCE_ZH),
+        Text(
+            "nothing in this instance checks incoming requests for the lane",
+            "该实例中没有组件检查收到的请求是否应进入泳道",
+        ),
+        _GUARD_ENTRANCE,
     ),
     "unknown-entrance": ShortfallCause(
         "unknown",
-        ("no governed client is known to put its calls into the lane", _GUARD_ENTRANCE),
-        ("还没有发现把它的调用放入泳道的受治理客户端", _GUARD_ENTRANCE_ZH),
+        Text(
+            "no governed client is known to put its calls into the lane",
+            "还没有发现把它的调用放入泳道的受治理客户端",
+        ),
+        _GUARD_ENTRANCE,
     ),
     "ungoverned-caller": ShortfallCause(
         "not-enforced",
-        (
-            "it follows the service, but no rules",
-            (
-                "Call through one of the SDK's HTTP or gRPC clients, `ss-govern run --proxy`"
-                " or the Spring starter"
-            ),
-        ),
-        (
-            "它订阅了该服务，但不读取规则",
+        Text("it follows the service, but no rules", "它订阅了该服务，但不读取规则"),
+        Text(
+            "Call through one of the SDK's HTTP or gRPC clients, `ss-govern run --proxy`"
+            " or the Spring starter",
             "请通过 SDK 的受治理客户端、`ss-govern run --proxy` 或 Spring starter 调用",
         ),
     ),
     "anonymous-caller": ShortfallCause(
         "not-enforced",
-        ("its calls carry no name for `caller` to match", "Pass `client_name` to `connect`"),
-        ("它的调用不带名字，`caller` 无法匹配", "请向 `connect` 传入 `client_name`"),
+        Text(
+            "its calls carry no name for `caller` to match", "它的调用不带名字，`caller` 无法匹配"
+        ),
+        Text("Pass `client_name` to `connect`", "请向 `connect` 传入 `client_name`"),
     ),
     "too-old": ShortfallCause(
         "not-enforced",
-        ("its version does not support {detail}", "Upgrade it"),
-        ("它不认识 {detail}", "请升级它"),
+        Text("its version does not support {detail}", "它不认识 {detail}"),
+        Text("Upgrade it", "请升级它"),
     ),
     "unsupported": ShortfallCause(
-        "not-enforced", ("it cannot obey {detail}", _USE_SDK), ("它无法执行 {detail}", _USE_SDK_ZH)
+        "not-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _USE_SDK
     ),
     "partly-supported": ShortfallCause(
-        "partly-enforced",
-        ("it cannot obey {detail}", _USE_SDK),
-        ("它无法执行 {detail}", _USE_SDK_ZH),
+        "partly-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _USE_SDK
     ),
     "request-factory": ShortfallCause(
         "partly-enforced",
-        (
-            "it cannot obey {detail}",
+        Text("it cannot obey {detail}", "它无法执行 {detail}"),
+        Text(
             "Set the time-outs of `RestTemplate` and `RestClient` on their request factory",
-        ),
-        (
-            "它无法执行 {detail}",
             "请在 `RestTemplate` 和 `RestClient` 的 request factory 上设置超时",
         ),
     ),
     "setting-off": ShortfallCause(
         "not-enforced",
-        ("it ignores time-outs and retries", "Set {detail}=true in the application"),
-        ("它忽略超时和重试", "请在应用中设置 {detail}=true"),
+        Text("it ignores time-outs and retries", "它忽略超时和重试"),
+        Text("Set {detail}=true in the application", "请在应用中设置 {detail}=true"),
     ),
     "setting-off-in-part": ShortfallCause(
         "partly-enforced",
-        ("it ignores the rule's time-outs and retries", "Set {detail}=true in the application"),
-        ("它忽略这条规则中的超时和重试", "请在应用中设置 {detail}=true"),
+        Text("it ignores the rule's time-outs and retries", "它忽略这条规则中的超时和重试"),
+        Text("Set {detail}=true in the application", "请在应用中设置 {detail}=true"),
     ),
     "late-timeout": ShortfallCause(
         "partly-enforced",
-        (
+        Text(
             "its gRPC library ends a call up to 1 s after the time-out",
-            "For an exact time-out, set a deadline in the program, or use the SDK's channel",
-        ),
-        (
             "它的 gRPC 库最多会在超时之后 1 秒才结束调用",
+        ),
+        Text(
+            "For an exact time-out, set a deadline in the program, or use the SDK's channel",
             "如需精确的超时，请在程序中设置 deadline，或使用 SDK 的 channel",
         ),
     ),
     "too-few-instances": ShortfallCause(
         "partly-enforced",
-        (
-            (
-                "it keeps calling a failing instance of {detail}, because a proxy ejects an"
-                " instance only if enough others serve the same destination"
-            ),
-            "Run more instances there: at least two, or more if `never-more-than` is below 50%",
-        ),
-        (
+        Text(
+            "it keeps calling a failing instance of {detail}, because a proxy ejects an"
+            " instance only if enough others serve the same destination",
             "它会继续调用 {detail} 中出故障的实例，因为同一目标还有足够的其他实例时，代理才会摘除",
+        ),
+        Text(
+            "Run more instances there: at least two, or more if `never-more-than` is below 50%",
             "请在该目标运行更多实例：至少两个；`never-more-than` 低于 50% 时需要更多",
         ),
     ),
     "no-fallback": ShortfallCause(
         "partly-enforced",
-        ("it lacks the fallback {detail}", "Register it with `@ssgovern.fallback`"),
-        ("它没有降级函数 {detail}", "请用 `@ssgovern.fallback` 注册它"),
+        Text("it lacks the fallback {detail}", "它没有降级函数 {detail}"),
+        Text("Register it with `@ssgovern.fallback`", "请用 `@ssgovern.fallback` 注册它"),
     ),
     "rejected": ShortfallCause(
         "not-enforced",
-        ("it rejects the rule: {detail}", "Correct the rule"),
-        ("它拒绝了这条规则：{detail}", "请修正规则"),
+        Text("it rejects the rule: {detail}", "它拒绝了这条规则：{detail}"),
+        Text("Correct the rule", "请修正规则"),
     ),
     "document-rejected": ShortfallCause(
         "unknown",
-        ("it rejects all or part of the document: {detail}", "Correct the document"),
-        ("它拒绝了整个文档或其中一部分：{detail}", "请修正文档"),
+        Text(
+            "it rejects all or part of the document: {detail}",
+            "它拒绝了整个文档或其中一部分：{detail}",
+        ),
+        Text("Correct the document", "请修正文档"),
     ),
     "behind": ShortfallCause(
         "unknown",
-        ("it has not confirmed the current version of the rule yet", ""),
-        ("它尚未确认当前版本", ""),
+        Text("it has not confirmed the current version of the rule yet", "它尚未确认当前版本"),
     ),
     "unstated": ShortfallCause(
         "unknown",
-        (
-            (
-                "a client has loaded the rules, but is too old to report whether it belongs"
-                " to this instance"
-            ),
-            "Upgrade the SDK and the nodes",
+        Text(
+            "a client has loaded the rules, but is too old to report whether it belongs"
+            " to this instance",
+            "有客户端读取规则，但没有说明它是否就是该实例",
         ),
-        ("有客户端读取规则，但没有说明它是否就是该实例", "请升级 SDK 和节点"),
+        Text("Upgrade the SDK and the nodes", "请升级 SDK 和节点"),
     ),
     "no-data-source": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "no data source of Sentinel reads the item {detail}",
-            "Add one with the group SENTINEL_GROUP to the application",
-        ),
-        (
             "没有 Sentinel 数据源读取配置项 {detail}",
+        ),
+        Text(
+            "Add one with the group SENTINEL_GROUP to the application",
             "请给应用添加一个分组为 SENTINEL_GROUP 的数据源",
         ),
     ),
     "reader-refused": ShortfallCause(
         "not-enforced",
-        (
-            "Sentinel's data source for {detail}",
+        Text("Sentinel's data source for {detail}", "Sentinel 数据源被拒绝：{detail}"),
+        Text(
             "Give the data source its own `username` and `password`, with the right config-read",
-        ),
-        (
-            "Sentinel 数据源被拒绝：{detail}",
             "请给该数据源单独配置 `username` 和 `password`，并授予 config-read 权限",
         ),
     ),
     "item-replaced": ShortfallCause(
         "not-enforced",
-        ("Sentinel reads a published item {detail} instead of the rules", "Delete that item"),
-        ("Sentinel 读取的是手工发布的配置项 {detail}，而不是规则", "请删除该配置项"),
+        Text(
+            "Sentinel reads a published item {detail} instead of the rules",
+            "Sentinel 读取的是手工发布的配置项 {detail}，而不是规则",
+        ),
+        Text("Delete that item", "请删除该配置项"),
     ),
     "not-for-sentinel": ShortfallCause(
         "not-enforced",
-        (
-            (
-                "in Java only Sentinel could enforce this rule, but Sentinel cannot express"
-                " it: {detail}"
-            ),
-            "Rewrite the rule, and check it with `ss-govern rules check --java`",
-        ),
-        (
+        Text(
+            "in Java only Sentinel could enforce this rule, but Sentinel cannot express"
+            " it: {detail}",
             "Java 需要 Sentinel 来执行这条规则，但它无法表达：{detail}",
+        ),
+        Text(
+            "Rewrite the rule, and check it with `ss-govern rules check --java`",
             "请改写规则，并用 `ss-govern rules check --java` 检查",
         ),
     ),
     "sentinel-resource": ShortfallCause(
         "unknown",
-        (
+        Text(
             "Sentinel has the rule, but applies it only if the application guards {detail}",
-            "`ss-govern rules check --java` shows what the application needs",
-        ),
-        (
             "Sentinel 已有这条规则，但只有应用保护了 {detail} 才会执行",
+        ),
+        Text(
+            "`ss-govern rules check --java` shows what the application needs",
             "`ss-govern rules check --java` 会说明应用需要什么",
         ),
     ),
     "sentinel-path": ShortfallCause(
         "unknown",
-        (
+        Text(
             "Sentinel has the rule, but has reported no call to {detail} in the last day",
-            (
-                "Check that the controller's mapping is spelled exactly so. Sentinel reports its"
-                " calls only if its dashboard setting points at ss-govern"
-            ),
-        ),
-        (
             "Sentinel 已有这条规则，但最近一天没有上报对 {detail} 的调用",
+        ),
+        Text(
+            "Check that the controller's mapping is spelled exactly so. Sentinel reports its"
+            " calls only if its dashboard setting points at ss-govern",
             "请核对控制器映射的写法。dashboard 设置指向 ss-govern 时，Sentinel 才会上报",
         ),
     ),
     "dubbo": ShortfallCause(
         "unknown",
-        ("Dubbo can read the rule, but does not report whether it applies it", ""),
-        ("规则已提供给 Dubbo，但 Dubbo 不会确认", ""),
+        Text(
+            "Dubbo can read the rule, but does not report whether it applies it",
+            "规则已提供给 Dubbo，但 Dubbo 不会确认",
+        ),
     ),
     "dubbo-release": ShortfallCause(
         "unknown",
-        (
+        Text(
             "Dubbo {detail} or later can read the rule, but does not report whether it applies it",
-            "Older consumers ignore the rule, so check their versions",
-        ),
-        (
             "Dubbo {detail} 及更高版本可以读取这条规则，但不会确认",
+        ),
+        Text(
+            "Older consumers ignore the rule, so check their versions",
             "更早的消费者会忽略这条规则，请检查它们的版本",
         ),
     ),
     "dubbo-replaced": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "Dubbo reads the published item {detail} instead of this rule",
-            "Rewrite that item as rules, and delete it with `ss-govern config delete -g dubbo`",
-        ),
-        (
             "Dubbo 读取的是已发布的配置项 {detail}，而不是这条规则",
+        ),
+        Text(
+            "Rewrite that item as rules, and delete it with `ss-govern config delete -g dubbo`",
             "请把该配置项改写为规则，再用 `ss-govern config delete -g dubbo` 删除它",
         ),
     ),
     "dubbo-split": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "Dubbo before 3.3 cannot read a split, and then obeys none of the routes and switches",
-            "Upgrade these consumers, or replace the split by weights on the instances",
-        ),
-        (
             "3.3 之前的 Dubbo 无法读取 split，因而不遵守任何路由和开关",
+        ),
+        Text(
+            "Upgrade these consumers, or replace the split by weights on the instances",
             "请升级这些消费者，或者用实例的权重代替 split",
         ),
     ),
     "dubbo-headers": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "Dubbo before 3.2 cannot match `headers`, so this rule matches none of its calls",
-            "Upgrade these consumers, or match by `caller` or `rpc`",
-        ),
-        (
             "3.2 之前的 Dubbo 无法匹配 `headers`，因此这条规则不会匹配它的任何调用",
+        ),
+        Text(
+            "Upgrade these consumers, or match by `caller` or `rpc`",
             "请升级这些消费者，或者改用 `caller` 或 `rpc` 匹配",
         ),
     ),
     "dubbo-lane": ShortfallCause(
         "not-enforced",
-        (
+        Text(
             "Dubbo before 3.2 ignores lanes, and sends ordinary calls to a lane's instances too",
-            "Upgrade these consumers, or keep them off those instances with a route for `caller`",
-        ),
-        (
             "3.2 之前的 Dubbo 会忽略泳道，普通调用也会发往泳道中的实例",
+        ),
+        Text(
+            "Upgrade these consumers, or keep them off those instances with a route for `caller`",
             "请升级这些消费者，或者用按 `caller` 匹配的路由让它们避开这些实例",
         ),
     ),
     "other-port": ShortfallCause(
         "unknown",
-        (
+        Text(
             "clients of the {detail} port read the service, and may call it without rules",
-            "Call through `ss-govern run --proxy` or the Spring starter",
-        ),
-        (
             "{detail} 端口的客户端查询过该服务，它们的调用可能不受规则约束",
+        ),
+        Text(
+            "Call through `ss-govern run --proxy` or the Spring starter",
             "请通过 `ss-govern run --proxy` 或 Spring starter 调用",
         ),
     ),
     "no-collector": ShortfallCause(
-        "not-enforced",
-        ("{detail}", ""),
-        ("没有采集器评估告警（{detail}）", ""),
+        "not-enforced", Text("{detail}", "没有采集器评估告警（{detail}）")
     ),
     "not-checked": ShortfallCause(
-        "unknown",
-        ("not all processes were checked: {detail}", ""),
-        ("未能检查所有进程：{detail}", ""),
+        "unknown", Text("not all processes were checked: {detail}", "未能检查所有进程：{detail}")
     ),
 }

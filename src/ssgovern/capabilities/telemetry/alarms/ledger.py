@@ -24,7 +24,7 @@ AlarmChange = Literal["firing", "no-data", "resolved", "ended"]
 MessageStatus = Literal["waiting", "sending", "sent", "silenced", "failed", "unknown"]
 AlarmKey = tuple[str, str, str, str]
 Bilingual = tuple[str, str]
-"""A text in English and in Chinese."""
+"""A stored `Text`."""
 
 
 class AlarmRecord(BaseModel):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from urllib.parse import urlencode
 
+from ssgovern.bilingual import Language, Text
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmEvent, AlarmFacts
 from ssgovern.model import DEFAULT_NAMESPACE
 
@@ -15,42 +16,42 @@ _SHARES = ("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load", "gc-
 _DURATIONS = ("p50", "p95", "p99", "loop-lag", "gc-pause", "link-age")
 _BYTES = {"process-memory": "", "heap": "", "network": "/s", "disk-io": "/s"}
 
-_WORDS = {
-    "firing": "告警",
-    "resolved": "已恢复",
-    "no-data": "无数据",
-    "ended": "已结束",
-    "switch-on": "打开开关",
-    "switch-off": "释放开关",
-    "info": "提示",
-    "warning": "警告",
-    "critical": "严重",
-    "above": "高于",
-    "below": "低于",
-    "route": "路由",
-    "version": "版本",
-    "instance": "实例",
-    "machine": "机器",
-    "rate": "每秒调用数",
-    "error-ratio": "错误率",
-    "refused-ratio": "拒绝率",
-    "instances": "可用实例数",
-    "error-logs": "每分钟错误日志数",
-    "open-breakers": "熔断数",
-    "stuck-transactions": "卡住的事务数",
-    "link-age": "距上次站点同步",
-    "load": "并发负载",
-    "cpu": "CPU 使用率",
-    "memory": "内存使用率",
-    "disk": "磁盘使用率",
-    "network": "网络流量",
-    "disk-io": "磁盘读写",
-    "process-memory": "进程内存",
-    "heap": "堆内存",
-    "gc-time": "GC 时间占比",
-    "gc-pause": "GC 停顿",
-    "loop-lag": "事件循环延迟",
-}
+_WORDS = (
+    Text("firing", "告警"),
+    Text("resolved", "已恢复"),
+    Text("no-data", "无数据"),
+    Text("ended", "已结束"),
+    Text("switch-on", "打开开关"),
+    Text("switch-off", "释放开关"),
+    Text("info", "提示"),
+    Text("warning", "警告"),
+    Text("critical", "严重"),
+    Text("above", "高于"),
+    Text("below", "低于"),
+    Text("route", "路由"),
+    Text("version", "版本"),
+    Text("instance", "实例"),
+    Text("machine", "机器"),
+    Text("rate", "每秒调用数"),
+    Text("error-ratio", "错误率"),
+    Text("refused-ratio", "拒绝率"),
+    Text("instances", "可用实例数"),
+    Text("error-logs", "每分钟错误日志数"),
+    Text("open-breakers", "熔断数"),
+    Text("stuck-transactions", "卡住的事务数"),
+    Text("link-age", "距上次站点同步"),
+    Text("load", "并发负载"),
+    Text("cpu", "CPU 使用率"),
+    Text("memory", "内存使用率"),
+    Text("disk", "磁盘使用率"),
+    Text("network", "网络流量"),
+    Text("disk-io", "磁盘读写"),
+    Text("process-memory", "进程内存"),
+    Text("heap", "堆内存"),
+    Text("gc-time", "GC 时间占比"),
+    Text("gc-pause", "GC 停顿"),
+    Text("loop-lag", "事件循环延迟"),
+)
 _SENTENCES = {
     "this is a test message; nothing is wrong": "这是一条测试消息，一切正常",
     "its rule was removed, changed or turned off": "其规则已被删除、修改或关闭",
@@ -101,17 +102,17 @@ _SENTENCES = {
 """The ledger stores English sentences, as the HTTP API shows them. `{}` stands for any text."""
 
 
-def sentence_text(english: str, is_chinese: bool) -> str:
+def sentence_text(english: str, language: Language) -> str:
     """Translate a stored sentence. One from another release or from a peer stays as it is."""
-    for shape, chinese in _SENTENCES.items() if is_chinese else ():
+    for shape, chinese in _SENTENCES.items() if language == "zh" else ():
         if found := re.fullmatch("(.+?)".join(map(re.escape, shape.split("{}"))), english):
             return chinese.format(*found.groups())
     return english
 
 
-def word_text(english: str, is_chinese: bool) -> str:
+def word_text(english: str, language: Language) -> str:
     """Translate the name of a metric, a level, a change or a kind of subject."""
-    return _WORDS.get(english, english) if is_chinese else english
+    return next((each.of(language) for each in _WORDS if each.en == english), english)
 
 
 def own_metric_text(name: str, stat: str) -> str:
@@ -139,17 +140,17 @@ def amount_text(metric: str, value: float) -> str:
     return f"{round(value, 2):g}{'/s' if metric == 'rate' else ''}"
 
 
-def span_text(span_ms: float, is_chinese: bool = False) -> str:
+def span_text(span_ms: float, language: Language = "en") -> str:
     """Format a length of time in its largest unit."""
     seconds = max(span_ms / 1000, 0)
-    for unit_s, english, chinese in (
-        (86_400, "d", "天"),
-        (3_600, "h", "小时"),
-        (60, "min", "分钟"),
+    for unit_s, unit in (
+        (86_400, Text("d", "天")),
+        (3_600, Text("h", "小时")),
+        (60, Text("min", "分钟")),
     ):
         if seconds >= unit_s:
-            return f"{round(seconds / unit_s, 1):g} {chinese if is_chinese else english}"
-    return f"{seconds:.0f} {'秒' if is_chinese else 's'}"
+            return f"{round(seconds / unit_s, 1):g} {unit.of(language)}"
+    return f"{seconds:.0f} {Text('s', '秒').of(language)}"
 
 
 def alarm_path(alarm: AlarmFacts, at_ms: int = 0) -> str:
@@ -160,49 +161,44 @@ def alarm_path(alarm: AlarmFacts, at_ms: int = 0) -> str:
     return f"{ALARM_PATH}?{urlencode({key: each for key, each in given.items() if each})}"
 
 
-def place_text(alarm: AlarmFacts, is_chinese: bool = False) -> str:
+def place_text(alarm: AlarmFacts, language: Language = "en") -> str:
     """Return the service that an alarm is about, followed by its subject, if any."""
-    if is_chinese:
-        joint = word_text(alarm.on or "instance", is_chinese)
-    else:
-        joint = alarm.on if alarm.on in ("route", "version") else "on"
+    english = alarm.on if alarm.on in ("route", "version") else "on"
+    joint = Text(english, word_text(alarm.on or "instance", "zh")).of(language)
     names = (each for each in (alarm.service, alarm.subject) if each not in ("", EVERY))
     return f" {joint} ".join(names)
 
 
-def reading_text(alarm: AlarmFacts, is_chinese: bool = False) -> str:
+def reading_text(alarm: AlarmFacts, language: Language = "en") -> str:
     """Describe the latest reading and the threshold."""
     if not alarm.metric:
         return ""
     value = "" if alarm.value is None else amount_text(alarm.metric, alarm.value)
-    if is_chinese:
-        metric, (side, _, bound) = (
-            word_text(alarm.metric, is_chinese),
-            alarm.condition.partition(" "),
-        )
-        more = f"；需扩容 {alarm.scale_out} 个实例" if alarm.scale_out else ""
-        return f"{metric} {value or '未知'}（{word_text(side, is_chinese)} {bound} 时触发）{more}"
-    more = f"; scale out by {alarm.scale_out}" if alarm.scale_out else ""
-    return f"{alarm.metric} is {value or 'unknown'} (fires {alarm.condition}){more}"
+    metric, (side, _, bound) = word_text(alarm.metric, language), alarm.condition.partition(" ")
+    value = value or Text("unknown", "未知").of(language)
+    when = Text(alarm.condition, f"{word_text(side, 'zh')} {bound}").of(language)
+    text = Text(f"{metric} is {value} (fires {when})", f"{metric} {value}（{when} 时触发）")
+    more = Text("; scale out by {}", "；需扩容 {} 个实例").of(language).format(alarm.scale_out)
+    return text.of(language) + (more if alarm.scale_out else "")
 
 
-def title_text(event: AlarmEvent, is_chinese: bool = False) -> str:
+def title_text(event: AlarmEvent, language: Language = "en") -> str:
     """Return an event's title: the change, such as FIRING, and the alarm's name and service."""
     if event.is_test:
-        return "测试" if is_chinese else "TEST"
-    change = word_text(event.change, is_chinese).upper()
+        return Text("TEST", "测试").of(language)
+    change = word_text(event.change, language).upper()
     if event.is_reminder:
-        span = span_text(event.time_ms - event.fired_ms, is_chinese)
-        change = f"告警已持续 {span}" if is_chinese else f"STILL FIRING after {span},"
-    level = f" {word_text(event.level, is_chinese)}" if event.change == "firing" else ""
-    return f"{change}{level}: {event.name}, {event.namespace}/{place_text(event, is_chinese)}"
+        span = span_text(event.time_ms - event.fired_ms, language)
+        change = Text(f"STILL FIRING after {span},", f"告警已持续 {span}").of(language)
+    level = f" {word_text(event.level, language)}" if event.change == "firing" else ""
+    return f"{change}{level}: {event.name}, {event.namespace}/{place_text(event, language)}"
 
 
-def summary_text(event: AlarmEvent, is_chinese: bool = False) -> str:
+def summary_text(event: AlarmEvent, language: Language = "en") -> str:
     """Return an event's summary: its `detail` or else the latest reading.
 
     If the alarm is firing, the hint from its rule is appended.
     """
-    said = sentence_text(event.detail, is_chinese) or reading_text(event, is_chinese)
+    said = sentence_text(event.detail, language) or reading_text(event, language)
     hint = event.hint if event.change == "firing" else ""
-    return ("。" if is_chinese else ". ").join(filter(None, (said, hint)))
+    return Text(". ", "。").of(language).join(filter(None, (said, hint)))

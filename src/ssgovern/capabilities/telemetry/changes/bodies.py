@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pydantic import Field
 
+from ssgovern.bilingual import Language, Text
 from ssgovern.capabilities.telemetry.answers import TelemetryBody
 from ssgovern.capabilities.telemetry.changes import limits
 from ssgovern.capabilities.telemetry.time_ranges import TIME_FORMS
@@ -57,9 +58,9 @@ class SystemChange(TelemetryBody):
     undo_command: str = Field(default="", description="empty if no command can undo it")
     undo_action: str = Field(default="", description="the path that the console's Undo posts to")
 
-    def sentence(self, language: str) -> str:
+    def sentence(self, language: Language) -> str:
         """Return the text in `en` or `zh`."""
-        return self.text_zh if language == "zh" else self.text
+        return Text(self.text, self.text_zh).of(language)
 
 
 class SystemChanges(TelemetryBody):

@@ -16,7 +16,7 @@ from types import MappingProxyType
 from typing import Any
 
 from ssgovern import limits as node_limits
-from ssgovern.bilingual import Text
+from ssgovern.bilingual import Text, in_both
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.alarms.wording import span_text
 from ssgovern.capabilities.telemetry.answers import MissingCollector
@@ -184,12 +184,12 @@ def operators_actions(
     of each copy: its link enables and disables it, and would undo an operator's undo.
     """
 
-    def action_of(event: Event) -> tuple[str, str, str] | None:
+    def action_of(event: Event) -> tuple[Text, str] | None:
         site = sites.get(event.instance_id)
         if site and event.kind is EventKind.IN_SERVICE:
-            return f"failed over to site {site}", f"已故障转移到站点 {site}", ""
+            return Text(f"failed over to site {site}", f"已故障转移到站点 {site}"), ""
         if site and event.kind is EventKind.OUT_OF_SERVICE:
-            return f"failed back from site {site}", f"已从站点 {site} 切回", ""
+            return Text(f"failed back from site {site}", f"已从站点 {site} 切回"), ""
         return _action(event)
 
     for (key, action, _), alike in groupby(
@@ -197,7 +197,7 @@ def operators_actions(
     ):
         if key is None or action is None:
             continue
-        first, *rest = alike
+        (first, *rest), (phrase, undo) = alike, action
         ids = list(dict.fromkeys(each.instance_id for each in (first, *rest)))
         named = ", ".join(ids[:_NAMED_MAX]) + f" +{len(ids) - _NAMED_MAX}" * (len(ids) > _NAMED_MAX)
         yield SystemChange(
@@ -207,23 +207,23 @@ def operators_actions(
             namespace=key.namespace,
             group=key.group,
             service=key.service,
-            text=f"{named} {action[0]}" if action[2] else action[0],
-            text_zh=f"{named} {action[1]}" if action[2] else action[1],
+            text=f"{named} {phrase.en}" if undo else phrase.en,
+            text_zh=f"{named} {phrase.zh}" if undo else phrase.zh,
             path=service_url(key),
-            undo_command=_updates(key, ids, action[2]) if action[2] else "",
+            undo_command=_updates(key, ids, undo) if undo else "",
         )
 
 
-def _action(event: Event) -> tuple[str, str, str] | None:
-    """Return an event's phrase in English and Chinese, and the option that undoes it."""
+def _action(event: Event) -> tuple[Text, str] | None:
+    """Return an event's phrase, and the option that undoes it."""
     if event.kind is EventKind.OUT_OF_SERVICE:
-        return "disabled", "已下线", "--enable"
+        return Text("disabled", "已下线"), "--enable"
     if event.kind is EventKind.IN_SERVICE:
-        return "enabled", "已上线", "--disable"
+        return Text("enabled", "已上线"), "--disable"
     for each in event.changes:
         if each.name == "weight":
             step = f"{each.before} → {each.after}"
-            return f"weight {step}", f"权重 {step}", f"--weight={each.before}"
+            return Text(f"weight {step}", f"权重 {step}"), f"--weight={each.before}"
     return None
 
 
@@ -304,17 +304,21 @@ async def _refined(
 def _moved(key: ServiceKey, move: VersionMove, until_ms: int) -> SystemChange:
     (start_ms, end_ms, version, _), left = move.step, move.left
     change = _deployment(move.kind, key, version, min(end_ms, until_ms) - 1)
-    text, text_zh = {
-        "first-call": (change.text, change.text_zh),
+    what = {
+        "first-call": Text(change.text, change.text_zh),
         "again": Text(f"version {version} received calls again", f"版本 {version} 再次收到调用"),
         "back": Text(
             f"calls moved from version {left} to {version}", f"调用从版本 {left} 转到 {version}"
         ),
     }[move.kind]
+    span = in_both(lambda language: span_text(end_ms - start_ms, language))
+    text, text_zh = Text(
+        f"{what.en} (time known to within {span.en})", f"{what.zh}（时间误差在 {span.zh}以内）"
+    )
     fields = {
         "id": change.id if move.kind == "first-call" else f"{change.id}@{left}@{start_ms}",
-        "text": f"{text} (time known to within {span_text(end_ms - start_ms)})",
-        "text_zh": f"{text_zh}（时间误差在 {span_text(end_ms - start_ms, is_chinese=True)}以内）",
+        "text": text,
+        "text_zh": text_zh,
     }
     return change.model_copy(update=fields)
 
@@ -357,6 +361,8 @@ def without_undoing_rollouts(changes: Sequence[SystemChange]) -> list[SystemChan
 def _deployment(
     source: str, key: ServiceKey, version: str, time_ms: int, command: str = ""
 ) -> SystemChange:
+    what = Text(f"version {version} started", f"版本 {version} 已启动")
+    text = what if version else Text("instances started", "实例已启动")
     return SystemChange(
         id=f"{source}:{key.namespace}/{key.service}#{version}",
         time_ms=time_ms,
@@ -364,8 +370,8 @@ def _deployment(
         namespace=key.namespace,
         group=key.group,
         service=key.service,
-        text=f"version {version} started" if version else "instances started",
-        text_zh=f"版本 {version} 已启动" if version else "实例已启动",
+        text=text.en,
+        text_zh=text.zh,
         path=rules_url(key) if version else service_url(key),
         undo_command=command,
     )

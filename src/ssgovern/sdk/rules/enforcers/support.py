@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.language.fields import TRAFFIC_KINDS, kind_of, used_fields
 from ssgovern.sdk.rules.language.model import Rule
 
@@ -50,8 +51,8 @@ class Enforcer(NamedTuple):
     obeys: Mapping[str, str]
     """For the beginning of a path, the fields below it that are obeyed, separated by spaces."""
     gaps: tuple[Gap, ...] = ()
-    conditions: Mapping[str, tuple[str, str]] = {}
-    """For the manual's table, the condition on a listed field, in English and Chinese."""
+    conditions: Mapping[str, Text] = {}
+    """For the manual's table, the condition on a listed field."""
 
     def lists(self, path: str) -> bool:
         """Whether the enforcer obeys a field, at least under a condition."""

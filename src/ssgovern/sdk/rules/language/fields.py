@@ -54,7 +54,7 @@ def _own(kind: str) -> Fields:
 
 def _is_section(field: Field) -> bool:
     """Whether a field only groups others. One with a label of its own is obeyed as a whole."""
-    return bool(field.fields) and not field.label
+    return bool(field.fields) and not field.label.en
 
 
 def _declared(parent: str, fields: Fields) -> Iterator[tuple[str, Field]]:

@@ -196,7 +196,7 @@ MATCH: Fields = {
         ),
     ),
     "query": Field("query", _labels, Text("Query parameters", "查询参数")),
-    "cookies": Field("cookies", _labels, ("Cookies", "Cookie")),
+    "cookies": Field("cookies", _labels, Text("Cookies", "Cookie")),
     "ip": Field("ip", several(_network), Text("Client addresses", "客户端地址")),
     "lane": Field("lane", _patterns, Text("Lanes", "泳道")),
     "any": Field("any", several(_match), Text("Alternatives", "任一条件")),

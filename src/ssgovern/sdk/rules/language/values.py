@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Any, Generic, NamedTuple, TypeVar
 
+from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.language.model import Rate
 from ssgovern.text import yes_or_no
 
@@ -55,9 +56,8 @@ class Field(NamedTuple):
 
     attribute: str
     read: Read[Any]
-    label: tuple[str, ...] = ()
-    help: tuple[str, ...] = ()
-    """Like the label, in English and Chinese."""
+    label: Text = Text("", "")
+    help: Text = Text("", "")
 
     @property
     def reader(self) -> Reader[Any]:

@@ -21,6 +21,7 @@ from support.alarm_receivers import MailHandler, receiving
 from support.certificates import Papers
 from support.ports import free_port
 
+from ssgovern.bilingual import Language
 from ssgovern.capabilities.telemetry.alarms.delivery import messages, receiver_types
 from ssgovern.capabilities.telemetry.alarms.delivery.messages import MessageDraft
 from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
@@ -78,8 +79,8 @@ def send(place: Path, keys: dict[str, str], events: Any = (EVENT,)) -> SendResul
             sender._threads.shutdown()
 
 
-def draft_of(type_: str, entries: Any, *, is_chinese: bool = False) -> MessageDraft:
-    receiver = AlarmReceiver(type=type_, url="", is_chinese=is_chinese)
+def draft_of(type_: str, entries: Any, *, language: Language = "en") -> MessageDraft:
+    receiver = AlarmReceiver(type=type_, url="", language=language)
     return MessageDraft(receiver, entries, NOW_MS, CONSOLE)
 
 
@@ -178,7 +179,7 @@ def test_a_message_leads_to_the_console_and_to_the_way_back() -> None:
         f"- 2 min earlier, pay: app.yaml #2 published | undo: {CONSOLE}/config/a",
         PAGE,
     ]
-    assert draft_of("wecom", [EXPLAINED], is_chinese=True).paragraphs()[0].splitlines() == [
+    assert draft_of("wecom", [EXPLAINED], language="zh").paragraphs()[0].splitlines() == [
         "[ss-govern] 告警 警告: busy, prod/web: CPU 使用率 90%（高于 75% 时触发）；需扩容 2 个实例",
         f"- 告警前 2 分钟, pay: app.yaml #2 已发布 | 撤销: {CONSOLE}/config/a",
         PAGE,
@@ -206,7 +207,7 @@ def test_a_webhook_gets_notices_apart_from_events() -> None:
     notice = QueuedNotice(
         id="1", kind="rollouts", namespace="prod", time_ms=1, title=("done", "完成"), path="/r"
     )
-    draft = draft_of("webhook", [EXPLAINED, notice], is_chinese=True)
+    draft = draft_of("webhook", [EXPLAINED, notice], language="zh")
     document = json.loads(receiver_types.request_for(draft).body)
     assert [(e["id"], e["url"]) for e in document["events"]] == [(7, PAGE)]
     assert [(e["title"], e["url"]) for e in document["notices"]] == [("完成", f"{CONSOLE}/r")]

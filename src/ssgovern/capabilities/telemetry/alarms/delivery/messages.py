@@ -55,29 +55,29 @@ class MessageDraft(NamedTuple):
     def title(self, entry: Sendable) -> str:
         """Return the title of an event or a notice."""
         if isinstance(entry, QueuedNotice):
-            return entry.title[self.receiver.is_chinese]
-        return title_text(entry, self.receiver.is_chinese)
+            return Text(*entry.title).of(self.receiver.language)
+        return title_text(entry, self.receiver.language)
 
     def details(self, entry: Sendable) -> list[str]:
         """Return the lines of a notice, or the changes before an alarm with their ways back."""
-        is_chinese = self.receiver.is_chinese
+        language = self.receiver.language
         if isinstance(entry, QueuedNotice):
-            return [each[is_chinese] for each in entry.lines]
+            return [Text(*each).of(language) for each in entry.lines]
         lines = []
         for change in entry.recent_changes:
-            span = span_text(entry.fired_ms - change.time_ms, is_chinese)
-            when = f"告警前 {span}" if is_chinese else f"{span} earlier"
+            span = span_text(entry.fired_ms - change.time_ms, language)
+            when = Text(f"{span} earlier", f"告警前 {span}")
             if change.time_ms >= entry.fired_ms:
-                when = "几乎同时" if is_chinese else "at about the same time"
-            what = ": ".join(filter(None, (change.service, change.text[is_chinese])))
+                when = Text("at about the same time", "几乎同时")
+            what = ": ".join(filter(None, (change.service, Text(*change.text).of(language))))
             undo = self.link(change.path) or change.undo_command
             verb = Text("undo", "撤销") if change.undo_command else Text("see", "查看")
-            way_back = undo and f" | {verb[is_chinese]}: {undo}"
-            lines.append(f"{when}, {what}{way_back}")
+            way_back = undo and f" | {verb.of(language)}: {undo}"
+            lines.append(f"{when.of(language)}, {what}{way_back}")
         if entry.lacks_changes:
             where = "" if entry.namespace == DEFAULT_NAMESPACE else f" -n {entry.namespace}"
             command = f"ss-govern changes {entry.service} --callees{where}"
-            lines.append(f"{_LACKS_CHANGES[is_chinese]} `{command}`")
+            lines.append(f"{_LACKS_CHANGES.of(language)} `{command}`")
         return lines
 
     def paragraphs(self, *, is_brief: bool = False) -> list[str]:
@@ -86,7 +86,7 @@ class MessageDraft(NamedTuple):
         for each in self.entries:
             headline = f"{_MARK} {self.title(each)}"
             if isinstance(each, AlarmEvent):
-                headline += f": {summary_text(each, self.receiver.is_chinese)}"
+                headline += f": {summary_text(each, self.receiver.language)}"
             details = () if is_brief else (f"- {line}" for line in self.details(each))
             lines = filter(None, (headline, *details, self.link_of(each)))
             found.append("\n".join(map(_line, lines)))
@@ -117,7 +117,7 @@ def chat_text(draft: MessageDraft, bytes_max: int) -> str:
 
 def _more(draft: MessageDraft, shown: int) -> str:
     rest = len(draft.entries) - shown
-    return f"另有 {rest} 条" if draft.receiver.is_chinese else f"and {rest} more"
+    return Text(f"and {rest} more", f"另有 {rest} 条").of(draft.receiver.language)
 
 
 def document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
@@ -128,18 +128,18 @@ def document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
     changes = [
         {
             **each.model_dump(include={"time_ms", "service", "undo_command"}),
-            "text": each.text[draft.receiver.is_chinese],
+            "text": Text(*each.text).of(draft.receiver.language),
             "url": draft.link(each.path),
         }
         for each in entry.recent_changes
     ]
-    summary = summary_text(entry, draft.receiver.is_chinese)
+    summary = summary_text(entry, draft.receiver.language)
     return fields | {"summary": summary, "recent_changes": changes}
 
 
 def alert_of(draft: MessageDraft, event: AlarmEvent) -> dict[str, Any]:
     """Return an event as Alertmanager receives it."""
-    description = [summary_text(event, draft.receiver.is_chinese), *draft.details(event)]
+    description = [summary_text(event, draft.receiver.language), *draft.details(event)]
     is_over = event.change in ("resolved", "ended")
     labels = {
         "alertname": event.name,

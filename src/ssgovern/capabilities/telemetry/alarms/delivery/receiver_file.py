@@ -10,6 +10,7 @@ import tomllib
 from typing import Any
 from urllib.parse import urlsplit
 
+from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.delivery.receiver_types import TYPES
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver, ReceiverList
@@ -79,7 +80,7 @@ def _receiver(table: object) -> AlarmReceiver:
     if not set(given.get("notices", ())) <= set(NOTICE_KINDS):
         raise ValueError(f"notices may contain only {', '.join(NOTICE_KINDS)}")
     language = re.split("[-_]", given.pop("language", "en").lower())[0]
-    if language not in ("en", "zh"):
+    if language not in LANGUAGES:
         raise ValueError("language must be en or zh")
     is_mail = TYPES[type_].request is None
     _check_url(given.get("url", ""), _MAIL_SCHEMES if is_mail else ("https", "http"))
@@ -87,7 +88,7 @@ def _receiver(table: object) -> AlarmReceiver:
         _read_mail_keys(given)
     if TYPES[type_].is_refreshed:
         given |= {"repeat_if_unsure": True, "notices": ()}
-    return AlarmReceiver(**{**given, "type": type_}, is_chinese=language == "zh")
+    return AlarmReceiver(**{**given, "type": type_}, language=language)
 
 
 def _names(key: str, value: object) -> tuple[str, ...]:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlsplit
 
+from ssgovern.bilingual import Language
+
 _SECRET_CHARS_MIN = 8
 
 
@@ -27,7 +29,7 @@ class AlarmReceiver:
     sender: str = ""
     to: tuple[str, ...] = ()
     repeat_if_unsure: bool = False
-    is_chinese: bool = False
+    language: Language = "en"
     notices: tuple[str, ...] | None = None
     """The kinds of notices that it gets. None: rollouts of the services whose alarms it gets."""
     namespaces: tuple[str, ...] = ()

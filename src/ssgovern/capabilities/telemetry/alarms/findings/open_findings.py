@@ -21,7 +21,11 @@ from ssgovern.server.health.findings import LEVELS, Finding, Level
 
 KIND = "cluster"
 """The word by which receivers ask for these notices."""
-_LEVELS_IN_CHINESE = {"bad": "故障", "degraded": "降级", "warning": "警告"}
+_LEVELS = {
+    "bad": Text("BAD", "故障"),
+    "degraded": Text("DEGRADED", "降级"),
+    "warning": Text("WARNING", "警告"),
+}
 
 
 class OpenFinding(AlarmRecord):
@@ -164,8 +168,8 @@ def _notice(
     english, chinese = finding.problem
     title, lines = Text(f"RESOLVED: {english}", f"已恢复：{chinese}"), []
     if change == "firing":
-        level = _LEVELS_IN_CHINESE[finding.level]
-        title = Text(f"{finding.level.upper()}: {english}", f"{level}：{chinese}")
+        level = _LEVELS[finding.level]
+        title = Text(f"{level.en}: {english}", f"{level.zh}：{chinese}")
         lines = [(detail, detail), finding.remedy] if detail else [finding.remedy]
     return FindingNotice(
         id=f"{finding.key}/{finding.since_ms}/{finding.level}/{change}",

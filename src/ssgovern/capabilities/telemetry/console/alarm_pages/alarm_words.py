@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from ssgovern.bilingual import Language, Text
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.alarms import wording
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, Bilingual
@@ -13,7 +14,7 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey
 class AlarmWords(NamedTuple):
     """Describes alarms in one of the console's languages."""
 
-    language: str
+    language: Language
 
     def __call__(self, alarm: AlarmFacts) -> str:
         """Format an alarm's latest value."""
@@ -21,15 +22,15 @@ class AlarmWords(NamedTuple):
 
     def word(self, english: str) -> str:
         """Translate the name of a metric or of a kind of subject."""
-        return wording.word_text(english, self.language != "en")
+        return wording.word_text(english, self.language)
 
     def sentence(self, english: str) -> str:
         """Translate a stored problem or detail."""
-        return wording.sentence_text(english, self.language != "en")
+        return wording.sentence_text(english, self.language)
 
     def pick(self, text: Bilingual) -> str:
         """Return this language's form of a text."""
-        return text[self.language != "en"]
+        return Text(*text).of(self.language)
 
     def page(self, alarm: AlarmFacts, at_ms: int = 0) -> str:
         """Return the address of an alarm's page."""
