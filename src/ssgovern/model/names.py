@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.input_problems import InputProblem
 
 DEFAULT_NAMESPACE = "default"
 SYSTEM_NAMESPACE = "ssg-system"
@@ -83,9 +84,7 @@ def _check_word(field: str, word: str, chars_max: int) -> None:
         )
     _check_printable(field, word)
     if " " in word or "*" in word or "?" in word:
-        raise InvalidArgumentError(
-            f"{field} {word!r}: spaces, '*' and '?' are not allowed", field=field
-        )
+        raise InvalidArgumentError(InputProblem.UNFIT_NAME(word, field=field), field=field)
 
 
 def check_prefix(field: str, prefix: str) -> None:

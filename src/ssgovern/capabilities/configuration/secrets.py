@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.settings import secret_keys
 from ssgovern.errors import ConfigError, InvalidArgumentError
+from ssgovern.input_problems import InputProblem
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.text import decode_text
@@ -92,9 +93,7 @@ class Keys:
         """
         key_id = self.first
         if not key_id:
-            raise InvalidArgumentError(
-                f"this node has no key for secrets: {_NEW_KEY_HINT}", field="secret"
-            )
+            raise InvalidArgumentError(InputProblem.NO_SECRET_KEY(_NEW_KEY_HINT), field="secret")
         associated = _associated_data(item)
         content, nonce = version.content, self._random_bytes(_NONCE_BYTES)
         version.content = nonce + self._keys[key_id].cipher.encrypt(nonce, content, associated)

@@ -36,6 +36,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
+from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
 from ssgovern.model.instance import is_of_dubbo, version_of
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
@@ -53,7 +54,7 @@ _NO_NAME = "ssgovern-python/"
 def completed(plan: RolloutPlan) -> RolloutPlan:
     """Return a plan whose last step is all traffic. Raises InvalidArgumentError."""
     if bool(plan.to) == bool(plan.config):
-        raise InvalidArgumentError("name either a new version or a configuration item", field="to")
+        raise InvalidArgumentError(InputProblem.VERSION_OR_ITEM(), field="to")
     if plan.to != plan.to.strip():
         raise InvalidArgumentError(
             f"the version {plan.to!r} begins or ends with a space", field="to"
@@ -68,9 +69,7 @@ def completed(plan: RolloutPlan) -> RolloutPlan:
     steps = plan.steps if plan.steps[-1:] == [ALL] else [*plan.steps, ALL]
     shares = [each for each in steps if each != "confirm"]
     if any(earlier >= later for earlier, later in pairwise(shares)):
-        raise InvalidArgumentError(
-            "each step must have a higher percentage than the one before", field="steps"
-        )
+        raise InvalidArgumentError(InputProblem.FALLING_STEPS(), field="steps")
     changed = {"steps": steps, "ignore": sorted({*plan.ignore})}
     return RolloutPlan.model_validate(plan.model_dump() | changed)
 

@@ -6,6 +6,7 @@ import re
 import unicodedata
 
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language import values
 
 
@@ -20,7 +21,7 @@ def read_steps(text: str) -> list[float | str]:
             share = 0.0
         if share < 0.0001:
             raise InvalidArgumentError(
-                f"{word[:40]!r} is not a step: write percentages from 0.01%, as in 5%,confirm,50%",
+                InputProblem.NO_STEP(word[:40]),
                 field="steps",
             )
         steps.append(word if word == "confirm" else round(100 * share, 2))

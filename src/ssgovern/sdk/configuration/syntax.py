@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 from xml.parsers import expat
 
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.configuration.profiles import combined
 from ssgovern.sdk.configuration.properties import properties_documents
 from ssgovern.sdk.configuration.tree import (
@@ -86,9 +87,9 @@ def check_syntax(content: bytes, type_: str) -> None:
     try:
         text = content.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
+        why = f"byte {error.start + 1} is not UTF-8, this looks like {looks_like(content)}"
         raise InvalidArgumentError(
-            f"not valid {type_}: byte {error.start + 1} is not UTF-8, this looks like"
-            f" {looks_like(content)}: save it as UTF-8",
+            InputProblem.SYNTAX(f"{why}: save it as UTF-8", type=type_),
             field="content",
             syntax=type_,
         ) from None
@@ -116,16 +117,16 @@ def _raise(fault: ParseError) -> NoReturn:
 def _refuse(text: str, type_: str, fault: ParseError) -> NoReturn:
     if not fault.line:
         raise InvalidArgumentError(
-            f"not valid {type_}: {fault}", field="content", syntax=type_
+            InputProblem.SYNTAX(fault, type=type_), field="content", syntax=type_
         ) from fault
     lines = text.split("\n", fault.line)
     line = lines[fault.line - 1] if fault.line <= len(lines) else ""
     begin = max(0, min(fault.column - 1, len(line)) - _SHOWN_CHARS // 2)
     shown = line[begin : begin + _SHOWN_CHARS].strip()
     shown = "".join(each if each.isprintable() else "\ufffd" for each in shown)
+    problem = f"{fault}: {shown}" if shown else fault
     raise InvalidArgumentError(
-        f"not valid {type_}: line {fault.line}, column {fault.column}: {fault}"
-        + (f": {shown}" if shown else ""),
+        InputProblem.SYNTAX_AT(problem, type=type_, line=fault.line, column=fault.column),
         field="content",
         syntax=type_,
         line=fault.line,

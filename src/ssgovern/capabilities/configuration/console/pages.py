@@ -50,6 +50,7 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
+from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.content import type_of
@@ -461,7 +462,9 @@ def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
     for line in filter(None, map(str.strip, _field(form, "labels").splitlines())):
         name, is_pair, value = line.partition("=")
         if not is_pair:
-            raise InvalidArgumentError(f"label {line[:100]!r}: write name=value", field="labels")
+            raise InvalidArgumentError(
+                InputProblem.NO_PAIR(f"label {line[:100]!r}"), field="labels"
+            )
         labels[name.strip()] = value.strip()
     return pb.ConfigVersion(
         type=_field(form, "type"),

@@ -18,6 +18,7 @@ from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.input_problems import InputProblem
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.rules import limits
@@ -119,15 +120,17 @@ def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> No
 
 
 def _why_hidden(rule: Rule, before: Rule) -> str:
-    return (
-        f"{rule_label(rule)} can never match: {rule_label(before)} comes before it and matches all "
-        "of its requests. Reorder them, or narrow the earlier one"
-    )
+    hidden = f"{_name_of(rule)} of {rule.document}"
+    return InputProblem.HIDDEN_RULE(hidden, _name_of(before), before.document)
+
+
+def _name_of(rule: Rule) -> str:
+    return repr(rule.name) if rule.name else str(rule.position)
 
 
 def rule_label(rule: Rule) -> str:
     """Name a rule in a sentence."""
-    return f"rule {repr(rule.name) if rule.name else rule.position} of {rule.document}"
+    return f"rule {_name_of(rule)} of {rule.document}"
 
 
 def _check_rules(document: RuleDocument, data: Any) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from math import prod
 from urllib.parse import quote, unquote
 
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language import raw_values, re2
 from ssgovern.sdk.rules.language.entries import FORGEABLE, in_any_spelling
 from ssgovern.sdk.rules.language.matching import WILDCARD
@@ -67,7 +68,7 @@ def _idle_fields(entry: EntryRule) -> Iterator[tuple[str, str]]:
             yield "forward", f"the gateway cannot forward to a Unix socket: {hint}"
     wanted = [each for each in entry.match.path if each[:1] != "!"]
     if entry.strip and wanted and not any(_may_be_under(each, entry.strip) for each in wanted):
-        yield "strip", f"no path that 'match.path' fits begins with {entry.strip}/"
+        yield "strip", InputProblem.UNFIT_PREFIX(f"{entry.strip}/")
 
 
 def _may_be_under(pattern: str, prefix: str) -> bool:

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import yaml  # type: ignore[import-untyped]
 
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.values import DataPath
 
@@ -86,7 +87,7 @@ class SourceNode:
 def fault_at(spot: Spot, problem: str, **fields: str) -> InvalidArgumentError:
     """Return the error for a problem at a place."""
     return InvalidArgumentError(
-        f"line {spot.line}, column {spot.column}: {problem}",
+        InputProblem.AT(problem, line=spot.line, column=spot.column),
         field="content",
         line=spot.line,
         column=spot.column,
@@ -111,7 +112,8 @@ def read_yaml(
             hint = ': put a path template in quotes, as in "/orders/{id}"'
         elif ":\xa0" in text:
             hint = ": replace the no-break space after a ':' by an ordinary one"
-        raise fault_at(_spot(mark, first_line), f"not valid YAML: {problem}{hint}") from None
+        problem = InputProblem.SYNTAX(problem + hint, type="YAML")
+        raise fault_at(_spot(mark, first_line), problem) from None
     except yaml.reader.ReaderError as error:
         at = error.position
         spot = Spot(text.count("\n", 0, at) + first_line, at - text.rfind("\n", 0, at), at)

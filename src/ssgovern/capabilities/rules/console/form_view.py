@@ -11,12 +11,15 @@ from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS, RuleField
 from ssgovern.capabilities.rules.console.queries import RuleQueries
 from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.input_problems import InputProblem
+from ssgovern.sdk.rules.language.alarm_conditions import NO_BOUND
+from ssgovern.sdk.rules.language.entry_parsing import NO_TARGET
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.api.http.console.rendering import Renderer, part
 
 _OF_TELEMETRY = ("routes", "receivers")
 """The page fetches these by itself, so that a slow collector does not delay the form."""
-_NEEDS = {"a limit needs": "limit", "a condition needs": "alarm", "an entry needs": "entry"}
+_NEEDS = {InputProblem.NO_THRESHOLD(): "limit", NO_BOUND: "alarm", NO_TARGET: "entry"}
 """The errors that list alternatives in YAML's terms, for which a form has its own words."""
 
 
@@ -109,7 +112,7 @@ def in_form(renderer: Renderer, kind: str, error: InvalidArgumentError) -> Inval
     fields, problem = FORMS.get(kind, ()), error.message
     if "line" in error.fields:
         problem = problem.split(": ", 2 if error.fields.get("path") else 1)[-1]
-    if needs := next((each for start, each in _NEEDS.items() if problem.startswith(start)), ""):
+    if needs := _NEEDS.get(problem):
         problem = renderer.say(f"rules_needs_{needs}")
     problem = renderer.fault(InvalidArgumentError(problem))
     for quoted, each in forms.fields_named(fields, error).items():

@@ -16,6 +16,7 @@ from typing import Any
 
 from ssgovern.capabilities.rules.console.fields import RuleField
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language.alarm_conditions import METRICS
 from ssgovern.sdk.rules.language.values import DataPath, flag, share, text, whole
 
@@ -110,7 +111,7 @@ def filled(
     for field in (each for each in fields if not is_locked(each, rule)):
         given = texts.get(field.name, "false" if field.type in ("flag", "section") else "").strip()
         if field.required and not given:
-            raise InvalidArgumentError("this field is required", field=field.name)
+            raise InvalidArgumentError(InputProblem.REQUIRED(), field=field.name)
         if given == shown(field, rule).strip():
             continue
         if field.type == "split":
@@ -135,7 +136,7 @@ def with_routes_split(texts: Mapping[str, str]) -> Mapping[str, str]:
         return texts
     methods = {each[1] if each else "" for each in routes}
     if len(methods | ({texts.get("method", "").strip().upper()} - {""})) > 1:
-        raise InvalidArgumentError("routes with different methods need a rule each", field="path")
+        raise InvalidArgumentError(InputProblem.MIXED_METHODS(), field="path")
     templates = (_VARIABLE.sub(_template_of, each[2]) for each in routes if each)
     return {**texts, "method": methods.pop(), "path": ", ".join(templates)}
 
@@ -217,9 +218,8 @@ def _value(field: RuleField, given: str) -> Any:
             return {} if given == "true" else None
         case "retries":
             if not re.fullmatch("[0-9]", given):
-                raise InvalidArgumentError(
-                    f"expected a whole number from 0 to 9, found {given!r:.80}"
-                )
+                wanted = InputProblem.A_WHOLE_NUMBER(least=0, most=9)
+                raise InvalidArgumentError(InputProblem.EXPECTED(wanted, f"{given!r:.80}"))
             return int(given) + 1
         case "list":
             return one_or_list(parts)
@@ -228,7 +228,7 @@ def _value(field: RuleField, given: str) -> Any:
             for each in parts:
                 name, *value = re.split("[=]" if "=" in each else "[:：]", each, maxsplit=1)
                 if not value:
-                    raise InvalidArgumentError(f"{name!r:.80}: write name=value")
+                    raise InvalidArgumentError(InputProblem.NO_PAIR(f"{name!r:.80}"))
                 found.setdefault(name.strip(), []).append(value[0].strip())
             return {name: one_or_list(values) for name, values in found.items()}
         case "weights" if re.search(r"=\s*[0-9]+\s*([,，、]|$)", given):
@@ -239,7 +239,7 @@ def _value(field: RuleField, given: str) -> Any:
             try:
                 return json.loads(given)
             except ValueError as error:
-                raise InvalidArgumentError(f"not valid JSON: {error}") from None
+                raise InvalidArgumentError(InputProblem.SYNTAX(error, type="JSON")) from None
         case _:
             return int(given) if re.fullmatch("0|-?[1-9][0-9]{0,9}", given) else given
 
@@ -302,17 +302,17 @@ def _with_split(rule: Plain, texts: Mapping[str, str], versions: Collection[str]
     version, percent, rest = (texts.get(e, "").strip() for e in ("version", "percent", "rest"))
     kept = {name: each for name, each in rule.items() if name not in ("to", "split")}
     if not version:
-        raise InvalidArgumentError("this field is required", field="version")
+        raise InvalidArgumentError(InputProblem.REQUIRED(), field="version")
     percent = unicodedata.normalize("NFKC", percent).removesuffix("%").strip() or "100"
     if not re.fullmatch(r"[0-9]{1,3}(\.[0-9]{1,2})?", percent) or float(percent) > 100:
         found = texts["percent"]
         raise InvalidArgumentError(
-            f"expected a share from 0% to 100%, found {found!r:.80}", field="percent"
+            InputProblem.EXPECTED(InputProblem.A_SHARE(), f"{found!r:.80}"), field="percent"
         )
     if float(percent) == 100 and not (rest and "split" in rule):
         return {**kept, "to": {"version": version}}
     if rest == version:
-        raise InvalidArgumentError("choose another version for the remaining calls", field="rest")
+        raise InvalidArgumentError(InputProblem.SAME_VERSION(), field="rest")
     others = {*versions} - {version}
     rest = rest or (others.pop() if len(others) == 1 and "" not in others else f"!{version}")
     total = 100 if float(percent).is_integer() else 10_000

@@ -13,6 +13,7 @@ from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.rules.explaining import request_from
 from ssgovern.capabilities.rules.store import StoredDocument
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, KINDS
@@ -229,6 +230,6 @@ def _pairs(text: str) -> dict[str, str]:
     for line in filter(None, map(str.strip, text.splitlines())):
         at = min((line.index(each) for each in "=:" if each in line), default=0)
         if not at:
-            raise InvalidArgumentError(f"{line[:100]!r}: write name=value, one on each line")
+            raise InvalidArgumentError(InputProblem.NO_PAIR_ON_LINE(repr(line[:100])))
         found[line[:at].strip()] = line[at + 1 :].strip()
     return found

@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 from ssgovern.bilingual import Text
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language.model import AlarmCondition, Patterns
 from ssgovern.sdk.rules.language.values import (
     Field,
@@ -22,6 +23,7 @@ from ssgovern.sdk.rules.language.values import (
     whole,
 )
 
+NO_BOUND = "a condition needs 'above' or 'below'"
 _NUMBER = r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?"
 _OVER_S_MIN, _OVER_S_MAX = 10, 1_800
 _REMIND_S_MIN = 60
@@ -162,10 +164,10 @@ def fields(patterns: Read[Patterns]) -> Fields:
 def condition(**given: Any) -> AlarmCondition:
     """Check the fields of `when` against each other."""
     if "above" in given and "below" in given:
-        raise RuleSyntaxError("'above' and 'below' exclude each other: remove one")
+        raise RuleSyntaxError(InputProblem.EXCLUSIVE(a="above", b="below"))
     bound = "above" if "above" in given else "below"
     if bound not in given:
-        raise RuleSyntaxError("a condition needs 'above' or 'below'")
+        raise RuleSyntaxError(NO_BOUND)
     metric, on = given["metric"], given.get("on", "service")
     if metric not in METRICS_ON[on]:
         raise RuleSyntaxError(f"on: {on} has only the metrics {', '.join(METRICS_ON[on])}", "on")

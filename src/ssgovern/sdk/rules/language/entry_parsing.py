@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ssgovern.bilingual import Text
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import WILDCARD, parse_address
 from ssgovern.sdk.rules.language.values import (
@@ -35,6 +36,7 @@ from ssgovern.sdk.rules.language.values import (
     whole,
 )
 
+NO_TARGET = "an entry needs exactly one of 'forward', 'answer' and 'redirect'"
 FIRST = -1_000_001
 """An `order` that comes before that of every valid rule."""
 _SIDES_MAX = 16
@@ -48,11 +50,11 @@ _FRAGMENT = r"(#[A-Za-z0-9._~!$&'()+,=:@%/?-]+)?"
 _ORIGIN = r"[a-z][a-z0-9+.-]*://(\*\.)?([a-z0-9._-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?"
 _SECRET_PARTS = {"k", "d", "p", "q", "dp", "dq", "qi"}
 
-consumer_name = shaped("[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}", "up to 64 letters, digits and _.@-")
+consumer_name = shaped("[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}", InputProblem.A_NAME("_.@-"))
 hosts = several(
     shaped(
         rf"(\*\.)?{_LABEL}(\.{_LABEL})*",
-        "a host without a port, such as shop.example.com or *.example.com",
+        InputProblem.A_HOST("shop.example.com", "*.example.com"),
         lambda host: host.lower().removesuffix("."),
     )
 )
@@ -169,7 +171,9 @@ _CORS: Fields = {
         Text("CORS origins", "CORS 来源"),
         Text("The sites whose pages may call this route.", "允许哪些站点的页面调用此路由。"),
     ),
-    "methods": Field("methods", several(shaped(r"\*|[A-Z][A-Z-]*", "an HTTP method", str.upper))),
+    "methods": Field(
+        "methods", several(shaped(r"\*|[A-Z][A-Z-]*", InputProblem.A_METHOD(), str.upper))
+    ),
     "headers": Field("headers", several(_header_or_any)),
     "expose": Field("expose", several(_header_or_any)),
     "credentials": Field("credentials", flag),
@@ -293,14 +297,14 @@ def _check_forwarding(rule: model.EntryRule) -> None:
 
 def _entry(**given: Any) -> model.EntryRule:
     if len(given.keys() & {"forward", "answer", "redirect"}) != 1:
-        raise RuleSyntaxError("an entry needs exactly one of 'forward', 'answer' and 'redirect'")
+        raise RuleSyntaxError(NO_TARGET)
     fields = dict(given)
     if not isinstance(to := given.get("forward", ""), str):
         fields["sides" if isinstance(to, tuple) else "address"] = fields.pop("forward")
     fields["rewrite"], _, fields["rewrite_query"] = given.get("rewrite", "").partition("?")
     rule = model.EntryRule(**fields.pop("headers", {}), **fields)
     if rule.strip and rule.rewrite:
-        raise RuleSyntaxError("'strip' and 'rewrite' exclude each other: remove one")
+        raise RuleSyntaxError(InputProblem.EXCLUSIVE(a="strip", b="rewrite"))
     _check_forwarding(rule)
     for match in model.matches_of(rule):
         if match.caller or match.caller_labels or match.lane:
@@ -384,10 +388,7 @@ def entry_reader(
             raise expected("the word keys, or a mapping with 'keys', 'jwt' or 'ask'", value)
         found = model.Authentication(**read_fields(value, ways))
         if found.keys and found.jwt:
-            raise RuleSyntaxError(
-                "'keys' and 'jwt' exclude each other: to accept either, write two entries, of "
-                "which the first matches the key's header"
-            )
+            raise RuleSyntaxError(InputProblem.KEYS_AND_JWT())
         return found
 
     headers: Fields = {
@@ -395,7 +396,7 @@ def entry_reader(
         "response": Field("response_headers", _edits()),
     }
     strip = shaped(
-        _SEGMENTS, "the start of a path, such as /api", lambda p: _encoded(p).removesuffix("/")
+        _SEGMENTS, InputProblem.A_PREFIX("/api"), lambda p: _encoded(p).removesuffix("/")
     )
     rewrite = shaped(_TEMPLATE + _QUERY, 'a path such as "/v2/{id}/*" or "/find?id={id}"', _encoded)
     fields: Fields = {

@@ -13,6 +13,7 @@ from typing import Any
 
 from ssgovern.bilingual import Text
 from ssgovern.errors import SsGovernError
+from ssgovern.input_problems import InputProblem
 from ssgovern.model.hosts import network_in
 from ssgovern.sdk.rules.language import alarm_conditions, entry_parsing, model
 from ssgovern.sdk.rules.language.items import PART, check_service
@@ -89,7 +90,7 @@ def _path_pattern(value: object) -> str:
     pattern = _pattern(value)
     body = pattern.removeprefix("!")
     if body[:1] not in ("/", "*", "~"):
-        raise RuleSyntaxError(f"{pattern!r} can never match: a path starts with '/'")
+        raise RuleSyntaxError(InputProblem.RELATIVE_PATH(pattern))
     if body[:1] != "~" and "?" in body:
         raise RuleSyntaxError(f"{pattern!r}: a path has no query; match that with 'query'")
     if is_template(body):
@@ -110,7 +111,7 @@ def _network(value: object) -> str:
     try:
         return str(network_in(text(value), strict=False))
     except ValueError:
-        raise expected("an address or a network, such as 10.0.0.0/8", value) from None
+        raise expected(InputProblem.A_NETWORK("10.0.0.0/8"), value) from None
 
 
 def _key(value: object) -> str:
@@ -118,7 +119,7 @@ def _key(value: object) -> str:
     source, name = source.strip().lower(), name.strip()
     return shaped(
         r"caller|ip|path|lane|(header|query|cookie):[A-Za-z0-9_.-]+",
-        "caller, ip, path, lane, header:NAME, query:NAME or cookie:NAME",
+        InputProblem.A_KEY(),
     )(f"{source}{colon}{name.lower() if source == 'header' else name}")
 
 
@@ -130,7 +131,7 @@ def _until(value: object) -> float:
         moment = datetime.fromisoformat(spelled)
         return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
     except (ValueError, OverflowError):
-        raise expected("a date such as 2027-01-15 or 2027-01-15T18:00+08:00", value) from None
+        raise expected(InputProblem.A_DATE("2027-01-15", "2027-01-15T18:00+08:00"), value) from None
 
 
 def service_name(value: object) -> str:
@@ -146,7 +147,7 @@ def service_name(value: object) -> str:
 _line = shaped(r"[^\x00-\x1f\x7f-\x9f]{1,200}", "one line of at most 200 characters")
 part_name = shaped(PART, "up to 32 lower-case letters, digits and '-'")
 _header_name = shaped(_TOKEN, "the name of a header", str.lower)
-_method = shaped("[A-Z][A-Z-]*", "an HTTP method", str.upper)
+_method = shaped("[A-Z][A-Z-]*", InputProblem.A_METHOD(), str.upper)
 _patterns = several(_pattern)
 _labels = by_name(_line, _patterns)
 _STATUS = "[1-5]([0-9]{2}|xx)"
@@ -167,7 +168,7 @@ MATCH: Fields = {
     "caller-labels": Field("caller_labels", _labels, Text("Labels of the caller", "调用方标签")),
     "method": Field(
         "method",
-        several(shaped("!?[A-Z][A-Z-]*", "an HTTP method", str.upper)),
+        several(shaped("!?[A-Z][A-Z-]*", InputProblem.A_METHOD(), str.upper)),
         Text("HTTP methods", "HTTP 方法"),
         Text("Empty: all methods.", "留空表示全部方法。"),
     ),
@@ -246,7 +247,7 @@ def _answer(default_status: int) -> Read[model.CannedAnswer]:
 
 def _at_most_one(given: dict[str, Any], *names: str) -> None:
     if len(both := [name for name in names if name in given]) > 1:
-        raise RuleSyntaxError(f"'{both[0]}' and '{both[1]}' exclude each other: remove one")
+        raise RuleSyntaxError(InputProblem.EXCLUSIVE(a=both[0], b=both[1]))
 
 
 # --- kinds ---------------------------------------------------------------------------------
@@ -427,7 +428,7 @@ def _limit(**given: Any) -> model.LimitRule:
     _at_most_one(given, "rate", "concurrency", "adaptive")
     rule = model.LimitRule(**given)
     if not (rule.rate or rule.adaptive) and rule.concurrency is None:
-        raise RuleSyntaxError("a limit needs 'rate', 'concurrency' or 'adaptive'")
+        raise RuleSyntaxError(InputProblem.NO_THRESHOLD())
     for name in ("burst", "shared"):
         if given.get(name) and rule.rate is None:
             raise RuleSyntaxError("only a limit with 'rate' can have it", name, is_name=True)

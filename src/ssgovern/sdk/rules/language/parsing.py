@@ -15,6 +15,7 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any, NamedTuple, cast
 
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language import entry_parsing, model
 from ssgovern.sdk.rules.language.grammar import RULE, RULES, part_name, service_name
 from ssgovern.sdk.rules.language.matching import (
@@ -177,7 +178,7 @@ def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
             with inside("rules", index):
                 rule = replace(RULES[empty.kind](each), **place)
                 if rules.setdefault(rule.id, rule) is not rule:
-                    raise RuleSyntaxError(f"there is another rule {rule.id}: rename one", "name")
+                    raise RuleSyntaxError(InputProblem.SAME_NAME(rule.id), "name")
         except RuleSyntaxError as fault:
             faults.append(fault)
             if empty.kind == "entry":

@@ -14,6 +14,7 @@ from difflib import get_close_matches
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from ssgovern.bilingual import Text
+from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language.model import Rate
 from ssgovern.text import yes_or_no
 
@@ -87,7 +88,7 @@ class RuleSyntaxError(ValueError):
     def __str__(self) -> str:
         steps = (f"[{each + 1}]" if isinstance(each, int) else f".{each}" for each in self.path)
         where = "".join(steps).removeprefix(".")
-        return f"{where}: {self.problem}" if where else self.problem
+        return InputProblem.IN_FIELD(self.problem, field=where) if where else self.problem
 
 
 @contextmanager
@@ -103,13 +104,15 @@ def inside(*steps: str | int) -> Iterator[None]:
 def expected(what: str, value: object) -> RuleSyntaxError:
     """Return the error for a value of the wrong kind."""
     kinds: dict[type, str] = {dict: "a mapping", list: "a list", type(None): "nothing"}
-    return RuleSyntaxError(f"expected {what}, found {kinds.get(type(value)) or f'{value!r:.80}'}")
+    return RuleSyntaxError(InputProblem.EXPECTED(what, kinds.get(type(value)) or f"{value!r:.80}"))
 
 
 def suggestion(word: str, known: Sequence[str]) -> str:
     """Return a hint for a misspelled word: "did you mean ...?", or else the allowed words."""
     close = get_close_matches(word[:80].lower().replace("_", "-"), known, n=1)
-    return f"did you mean '{close[0]}'?" if close else f"allowed are {', '.join(known)}"
+    if close:
+        return InputProblem.DID_YOU_MEAN(f"'{close[0]}'")
+    return InputProblem.ALLOWED(", ".join(known))
 
 
 def text(value: object) -> str:
@@ -137,7 +140,7 @@ def whole(least: int, most: int = 1_000_000_000) -> Read[int]:
     def read(value: object) -> int:
         spelled = str(value).removesuffix(".0") if isinstance(value, str | int | float) else ""
         if not (re.fullmatch("-?[0-9]{1,12}", spelled) and least <= int(spelled) <= most):
-            raise expected(f"a whole number from {least} to {most}", value)
+            raise expected(InputProblem.A_WHOLE_NUMBER(least=least, most=most), value)
         return int(spelled)
 
     return read
@@ -161,7 +164,7 @@ def choice(*words: str) -> Read[str]:
     def read(value: object) -> str:
         word = text(value).strip().lower()
         if word not in words:
-            raise RuleSyntaxError(f"unknown value {value!r:.80}: {suggestion(word, words)}")
+            raise RuleSyntaxError(InputProblem.UNKNOWN_VALUE(value, suggestion(word, words)))
         return word
 
     return Reader(read, words=words)
@@ -177,14 +180,14 @@ def pause(value: object) -> float:
     spelled = text(value).lower()
     found = _DURATION.fullmatch("0s" if spelled == "0" else spelled)
     if found is None:
-        raise expected("a duration with its unit, such as 300ms, 5s, 2m, 1h or 7d", value)
+        raise expected(InputProblem.A_DURATION("300ms, 5s, 2m, 1h", "7d"), value)
     return round(float(found[1]) * _UNITS_S[found[2]], 12)
 
 
 def duration(value: object) -> float:
     """Read a positive duration, in seconds."""
     if not (seconds := pause(value)):
-        raise expected("a duration above zero", value)
+        raise expected(InputProblem.A_POSITIVE_DURATION(), value)
     return seconds
 
 
@@ -192,7 +195,7 @@ def size(value: object) -> int:
     """Read a size, in bytes. As in nginx and Spring, each unit is 1,024 of the one before."""
     found = _SIZE.fullmatch(text(value).lower())
     if found is None:
-        raise expected("a size, such as 512KB or 10MB", value)
+        raise expected(InputProblem.A_SIZE("512KB", "10MB"), value)
     return round(float(found[1]) * (1 << 10 * " kmg".index(found[2] or " ")))
 
 
@@ -200,7 +203,7 @@ def share(value: object) -> float:
     """Read a percentage, as a fraction of 1."""
     found = _SHARE.fullmatch(text(value))
     if found is None or float(found[1]) > 100:
-        raise expected("a share from 0% to 100%", value)
+        raise expected(InputProblem.A_SHARE(), value)
     return float(found[1]) / 100
 
 
@@ -208,9 +211,9 @@ def rate(value: object) -> Rate:
     """Read calls per period."""
     found = _RATE.fullmatch(text(value).lower())
     if found is None or not float(found[2] or 1):
-        raise expected("a rate, such as 100/s, 5/m or 1000/10s", value)
+        raise expected(InputProblem.A_RATE("100/s, 5/m", "1000/10s"), value)
     if not int(found[1]):
-        raise RuleSyntaxError("to reject every call, write 'concurrency: 0' or a switch")
+        raise RuleSyntaxError(InputProblem.ZERO_RATE())
     return Rate(int(found[1]), round(float(found[2] or 1) * _UNITS_S[found[3]], 12))
 
 
@@ -257,13 +260,13 @@ def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> 
     for name, each in value.items():
         if name not in fields:
             hint = suggestion(str(name), list(fields))
-            raise RuleSyntaxError(f"unknown field: {hint}", name, is_name=True)
+            raise RuleSyntaxError(InputProblem.UNKNOWN_FIELD(hint), name, is_name=True)
         attribute, read, *_ = fields[name]
         with inside(name):
             found[attribute] = read(each)
     for name in required:
         if name not in value:
-            raise RuleSyntaxError(f"'{name}' is missing")
+            raise RuleSyntaxError(InputProblem.MISSING(field=name))
     return found
 
 

@@ -14,6 +14,7 @@ from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.delivery.receiver_types import TYPES
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver, ReceiverList
+from ssgovern.input_problems import InputProblem
 from ssgovern.model.hosts import is_loopback
 from ssgovern.text import decode_text, looks_like
 
@@ -106,7 +107,7 @@ def _check_url(text: str, schemes: tuple[str, ...]) -> None:
         is_valid = False
     if not is_valid or " " in text or not text.isascii():
         starts = " or ".join(f"{each}://HOST" for each in schemes)
-        raise ValueError(f"url must start with {starts}, and be ASCII without spaces")
+        raise ValueError(InputProblem.UNFIT_URL(starts))
     if "@" in url.netloc:
         raise ValueError("give credentials as user and password, not in url")
 
