@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.outcomes import KeptOutcome, KeptResults, Outcomes
+from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.core.registry.parts import Described, Part
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -28,7 +29,7 @@ from ssgovern.sdk.transactions.ids import NUMBER_STEP, checksum_of, is_xid, key_
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import transactions_pb2 as pb
 
-_RESTORED = "restored from a backup, which lacks later decisions"
+_RESTORED = TransactionReason.RESTORED()
 
 
 class Transactions(Part):
@@ -253,7 +254,7 @@ class Transactions(Part):
             for branch in _to_settle(transaction, request.number, self._version):
                 branch.state = pb.BRANCH_SETTLED
         elif transaction.state == pb.OPEN:
-            reason = "aborted by an operator"
+            reason = TransactionReason.ABORTED()
             progress.decide(transaction, commit=False, cause=pb.OPERATOR, reason=reason)
         elif transaction.state == pb.COMMITTING:
             raise _too_late(request.id, transaction.state)

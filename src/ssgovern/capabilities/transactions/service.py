@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
 from ssgovern.capabilities.transactions.log import Transactions
+from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
 from ssgovern.core.replication.proposals import NO_WAITER, Waiter
@@ -382,7 +383,8 @@ class TransactionService:
             decide.namespace, decide.id, decide.cause = namespace, transaction_id, pb.DEADLINE
             seconds = (transaction.deadline_ms - transaction.began_ms) / 1000
             obstacle = self.obstacle(key, transaction)
-            decide.reason = short_reason(f"timed out after {seconds:g} s: {obstacle}".strip(": "))
+            reason = TransactionReason.TIMED_OUT(f"{seconds:g} s: {obstacle}")
+            decide.reason = short_reason(reason.strip(": "))
         else:
             flag = entry.flag
             flag.namespace, flag.id = namespace, transaction_id
@@ -398,7 +400,7 @@ class TransactionService:
             if (tried := attempts.get(branch.number)) is None:
                 continue
             if not tried.has_worker:
-                return f"no worker serves {branch.resource}"
+                return TransactionReason.NO_WORKER(branch.resource)
             if tried.last_error:
                 return f"{branch.resource}: {tried.last_error}"
         return ""

@@ -22,6 +22,7 @@ from ssgovern.capabilities.telemetry.alarms.readings import (
     is_raised_by_ended_series,
     windows_s,
 )
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC, AppMetricList, MetricFigures
 from ssgovern.collector.alarms.parts import CallParts, PartsQuery
@@ -92,7 +93,7 @@ class AppMetricReader:
         when = self._when
         found = await self._metrics(points=1_000, by=self._by, where=when.where)
         if found.started_ms > self._range_ms[0]:
-            self.problems.append("a collector has just started, so metrics are not evaluated yet")
+            self.problems.append(AlarmSentence.JUST_STARTED())
             return {}
         values, unsure = self._values(found), self._unsure(found)
         if when.metric == "counter":
@@ -118,8 +119,7 @@ class AppMetricReader:
                     if self._when.stat in line.total.beyond_buckets:
                         self._floors.add(subject)
                         self.problems.append(
-                            f"the {self._when.stat} of {metric.name} lies beyond its last bucket,"
-                            " so it may be higher than it reads: add larger buckets"
+                            AlarmSentence.BEYOND_BUCKETS(self._when.stat, metric.name)
                         )
         return values
 
@@ -146,10 +146,10 @@ class AppMetricReader:
         name = self._when.name
         dropped = {e.service for e in found.dropped if e.what != ANY_METRIC or e.why == "storage"}
         for each in sorted(dropped):
-            self.limits_hit.append(f"{name} of {each} is not evaluated: points were dropped")
+            self.limits_hit.append(AlarmSentence.DROPPED(name, each))
         others = {each.service: each.kind for each in found.metrics if not self._fits(each.kind)}
         for each, kind in others.items():
-            self.problems.append(f"{name} of {each} is a {kind}: correct the rule's metric")
+            self.problems.append(AlarmSentence.WRONG_KIND(name, each, kind))
         return dropped | others.keys()
 
     async def _other_senders(self) -> set[Subject]:
@@ -193,6 +193,6 @@ class AppMetricReader:
         scope = {"namespace": self._namespace, "service": self._service}
         query = kind.model_validate({"since": since, "until": until, **scope, **fields})
         answer = await self._ask(query.focused(is_whole=True, is_confirmed=self._is_confirmed))
-        self.problems += [f"the data of collector {each.id} is missing" for each in answer.missing]
+        self.problems += [AlarmSentence.MISSING_DATA(each.id) for each in answer.missing]
         self._is_complete &= not answer.missing
         return answer

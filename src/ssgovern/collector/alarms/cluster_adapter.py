@@ -16,6 +16,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     StoredSilences,
     SwitchHold,
 )
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.collector.alarms.app_metrics import AskCollectors
 from ssgovern.collector.alarms.evaluator import Measurements
 from ssgovern.collector.alarms.held_samples import HeldSamples
@@ -158,15 +159,13 @@ class RealAlarmCluster:
         if _is_on((await store.get(document)).compiled, hold) == on:
             return ""
         if not on and not await self._was_thrown_by_alarm(store, document, hold):
-            return f"the switch {name!r} stays on, because it was turned on by hand"
+            return AlarmSentence.STAYS_ON(name)
         comment = f"{_comment_start(hold, on=on)}{hold.alarm}"
         thrown = await store.set_switch(hold.service, hold.rule_id, on=on, comment=comment)
-        done = f"the switch {name!r} is {'on' if on else 'off'}"
-        return (
-            done
-            if thrown.version.version
-            else f"once proposal {thrown.version.proposal} is approved, {done}"
-        )
+        if thrown.version.version:
+            return (AlarmSentence.SWITCH_ON if on else AlarmSentence.SWITCH_OFF)(name)
+        proposed = AlarmSentence.PROPOSED_ON if on else AlarmSentence.PROPOSED_OFF
+        return proposed(thrown.version.proposal, name)
 
     async def _was_thrown_by_alarm(
         self, store: RuleStore, name: DocumentName, hold: SwitchHold

@@ -35,6 +35,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
+from ssgovern.capabilities.telemetry.alarms.wording import TURNING_OFF, TURNING_ON, AlarmSentence
 from ssgovern.collector.alarms import holding, noticing, watching
 from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError
@@ -265,7 +266,7 @@ class AlarmEvaluator:
                 await work
         except (SsGovernError, TimeoutError) as error:
             why = error.message if isinstance(error, SsGovernError) else "the nodes are too slow"
-            self._change_problems = [f"cannot list the changes: {why}"]
+            self._change_problems = [AlarmSentence.NO_CHANGES(why)]
 
     async def _add_changes(self, ledger: AlarmLedger, last_id: int, now_ms: int) -> None:
         new = [e for e in ledger.events if e.id > last_id and e.id == e.episode]
@@ -334,7 +335,7 @@ class AlarmEvaluator:
             if TYPES[receiver.type].is_refreshed and (events := outbox.still_open(ledger, name)):
                 result = await self._channels.send(name, events)
                 if result.verdict != "sent":
-                    problems.append(f"cannot repeat the open alarms to {name!r}: {result.error}")
+                    problems.append(AlarmSentence.CANNOT_REPEAT(name, result.error))
         self._refresh_problems = problems
 
     async def _change_switches(self, ledger: AlarmLedger) -> None:
@@ -343,7 +344,7 @@ class AlarmEvaluator:
             try:
                 done = await self._cluster.set_switch(hold, on=on)
             except SsGovernError as error:
-                hold.problem = f"cannot turn the switch {'on' if on else 'off'}: {error.message}"
+                hold.problem = (TURNING_ON if on else TURNING_OFF).en.format(error.message)
                 continue
             hold.stage, hold.problem = "hold", ""
             if not on:
@@ -428,7 +429,7 @@ def _lasting_part(ledger: AlarmLedger) -> bytes:
 def _tracking_problems(ledger: AlarmLedger) -> list[str]:
     if len(ledger.alarms) < limits.ALARMS_MAX:
         return []
-    return [f"only {limits.ALARMS_MAX} alarms are evaluated: narrow the rules for `*`"]
+    return [AlarmSentence.MANY_ALARMS(limits.ALARMS_MAX)]
 
 
 def _limit_problems(ledger: AlarmLedger) -> list[str]:
@@ -436,7 +437,7 @@ def _limit_problems(ledger: AlarmLedger) -> list[str]:
     if ledger.is_late:
         found.append("alarms are over a minute late: give the collectors more processor time")
     if len(ledger.rules) >= limits.ALARMS_RULES_LISTED_MAX:
-        found.append(f"only {limits.ALARMS_RULES_LISTED_MAX} rules are listed; all are evaluated")
+        found.append(AlarmSentence.MANY_RULES(limits.ALARMS_RULES_LISTED_MAX))
     if len(ledger.holds) >= limits.ALARMS_HOLDS_MAX:
-        found.append(f"alarms hold {limits.ALARMS_HOLDS_MAX} switches: further ones are not thrown")
+        found.append(AlarmSentence.MANY_HOLDS(limits.ALARMS_HOLDS_MAX))
     return found

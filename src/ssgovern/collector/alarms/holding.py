@@ -17,6 +17,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     SwitchHold,
     WatchedRule,
 )
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch
 
 
@@ -80,7 +81,7 @@ def switches_without_alarm(rules: AlarmRules) -> list[WatchedRule]:
             namespace=each.namespace,
             service=each.service,
             name=each.rule.name,
-            problem=f"no rule defines the alarm of this switch: {each.rule.auto.alarm}",
+            problem=AlarmSentence.NO_ALARM(each.rule.auto.alarm),
         )
         for each in rules.switches
         if each.rule.auto is not None and _alarm_of(each, rules) is None

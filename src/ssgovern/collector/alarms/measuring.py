@@ -12,6 +12,7 @@ from ssgovern.capabilities.telemetry.alarms import readings
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Subject
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
 from ssgovern.collector.alarms.app_metrics import AppMetricReader, AskCollectors
 from ssgovern.collector.alarms.evaluator import Measurements
@@ -92,9 +93,9 @@ async def measure(
             if any(each.metric == readings.STUCK for each in needed):
                 found[starts_ms[-1]][namespace].stuck = _by_service(await stuck(namespace))
         except (LimitExceededError, DeadlineExceededError) as error:
-            limits_hit[f"a query failed: {error.message}"] = None
+            limits_hit[AlarmSentence.QUERY_FAILED(error.message)] = None
         except SsGovernError as error:
-            problems[f"a query failed: {error.message}"] = None
+            problems[AlarmSentence.QUERY_FAILED(error.message)] = None
     return Measurements(found, list(limits_hit | problems), list(limits_hit))
 
 
@@ -184,7 +185,7 @@ class _IntervalMeasurer:
                 calls[on, window_s] = await self._read_window(on, window_s, wanted)
         if merged := sorted(service for service, part in calls[on, STEP_S] if part == OTHER):
             named = ", ".join(merged[:_NAMED_MAX])
-            self.limits_hit.append(f"too many {on}s to evaluate each by itself: {named}")
+            self.limits_hit.append(AlarmSentence.MANY_SUBJECTS(f"{on}s", named))
 
     async def _read_window(
         self, on: str, window_s: int, needed: Needed
@@ -216,10 +217,10 @@ class _IntervalMeasurer:
             try:
                 interval.app_metrics.setdefault(when, {}).update(await reader.read())
             except (LimitExceededError, DeadlineExceededError) as error:
-                self.limits_hit.append(f"a query failed: {error.message}")
+                self.limits_hit.append(AlarmSentence.QUERY_FAILED(error.message))
             except SsGovernError as error:
                 # These metrics have a store of their own, whose failure must not stop other alarms.
-                self.problems.append(f"a query failed: {error.message}")
+                self.problems.append(AlarmSentence.QUERY_FAILED(error.message))
             self.problems += reader.problems
             self.limits_hit += reader.limits_hit
 
@@ -260,5 +261,5 @@ class _IntervalMeasurer:
         answer = await self._ask(
             kind.model_validate(scope | fields).focused(is_whole=True, **focus or {})
         )
-        self.problems += [f"the data of collector {each.id} is missing" for each in answer.missing]
+        self.problems += [AlarmSentence.MISSING_DATA(each.id) for each in answer.missing]
         return answer

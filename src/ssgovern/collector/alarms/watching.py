@@ -27,7 +27,12 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     WatchedRule,
 )
 from ssgovern.capabilities.telemetry.alarms.readings import AlarmReading, IntervalData
-from ssgovern.capabilities.telemetry.alarms.wording import amount_text, own_metric_text, span_text
+from ssgovern.capabilities.telemetry.alarms.wording import (
+    AlarmSentence,
+    amount_text,
+    own_metric_text,
+    span_text,
+)
 from ssgovern.sdk.rules.language.model import AlarmCondition, AlarmRule, SwitchRule
 
 _LOAD_WANTED, _OF_THRESHOLD = 0.6, 0.8
@@ -99,11 +104,11 @@ def evaluate(
         rule_key, progress, reading = rules.key_of(key), alarm.progress, found.get(key)
         rule = in_force.get(rule_key)
         if rule is None or not _fits(alarm, rule):
-            _end(ledger, alarm, "its rule was removed, changed or turned off")
+            _end(ledger, alarm, AlarmSentence.RULE_GONE())
             continue
         progress.unseen_s = progress.unseen_s + machine.STEP_S if reading is None else 0
         if progress.unseen_s > limits.ALARMS_FORGET_S and (alarm.subject or rule_key[1] == EVERY):
-            _end(ledger, alarm, "nothing was reported for an hour")
+            _end(ledger, alarm, AlarmSentence.NO_REPORTS())
             continue
         if reading is None and readings.is_zero_if_absent(rule.when, data[alarm.namespace]):
             reading = AlarmReading(0.0, 0.0)
@@ -294,7 +299,7 @@ def watched_rules(
     found = []
     for key, rule in rules.in_force(ledger.through_ms):
         unknown = ", ".join(each for each in rule.tell if each not in ledger.receivers)
-        problem = unknown and f"no such receiver: {unknown[:200]}"
+        problem = unknown and AlarmSentence.UNKNOWN_RECEIVERS(unknown[:200])
         found.append(
             WatchedRule(
                 namespace=key[0],
@@ -333,8 +338,8 @@ def _lack(when: AlarmCondition) -> str:
         # No reading means that there is none. A failed query is reported on its own.
         return ""
     if when.name:
-        return f"nothing to measure: no figure for {_metric(when)}"
+        return AlarmSentence.NO_FIGURE(_metric(when))
     if when.metric not in readings.OF_CALLS:
-        return f"nothing to measure: nobody reports {when.metric}"
-    few = f"fewer than {when.of_at_least}" if when.of_at_least > 1 else "no"
-    return f"nothing to measure: {few} calls in {span_text(1000 * readings.windows_s(when)[-1])}"
+        return AlarmSentence.NO_REPORTER(when.metric)
+    least, span = when.of_at_least, span_text(1000 * readings.windows_s(when)[-1])
+    return AlarmSentence.FEW_CALLS(least, span) if least > 1 else AlarmSentence.NO_CALLS(span)

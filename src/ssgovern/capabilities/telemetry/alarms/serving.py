@@ -27,6 +27,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     TrackedAlarm,
     decode,
 )
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.exchange import CHANGE_RECEIVER_PATH, TEST_RECEIVER_PATH
 from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
 from ssgovern.errors import (
@@ -44,7 +45,6 @@ SILENCING = "write"
 _PHASES = ("firing", "clearing", "pending", "no-data")
 _FAILURES_MS = 3_600_000
 _CHANGE_MS = 10_000
-_NOBODY = "no collector evaluates the alarms now, so they may be out of date: start a collector"
 
 
 @lru_cache(maxsize=1)
@@ -71,14 +71,18 @@ class AlarmOperations:
             (e for e in ledger.alarms if is_shown(e.namespace, e.service)), silences
         )
         evaluator = await self._evaluator(ledger)
-        problems = [_NOBODY] if ledger.evaluator and not evaluator else [*ledger.problems]
+        problems = (
+            [AlarmSentence.NO_EVALUATOR()]
+            if ledger.evaluator and not evaluator
+            else [*ledger.problems]
+        )
         problems += [
             f"{each.rule_id}: {each.problem}"
             for each in ledger.holds
             if each.problem and is_shown(each.namespace, each.service)
         ]
         if count := ledger.unlisted.get(query.namespace):
-            problems.append(f"{count} less urgent alarms are evaluated and sent, but not listed")
+            problems.append(AlarmSentence.UNLISTED(count))
         sendables: list[Sendable] = [*ledger.events, *ledger.notices]
         latest = {
             message.receiver: message
@@ -89,7 +93,7 @@ class AlarmOperations:
             if message.attempts
         }
         failures = {name: each.error for name, each in latest.items() if each.error}
-        problems += [f"receiver {name!r}: {error}" for name, error in failures.items()]
+        problems += [AlarmSentence.OF_RECEIVER(name, error) for name, error in failures.items()]
         return bodies.AlarmOverview(
             evaluator=evaluator,
             alarms=alarms,

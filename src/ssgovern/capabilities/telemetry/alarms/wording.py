@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from urllib.parse import urlencode
 
-from ssgovern.bilingual import Language, Text
+from ssgovern.bilingual import Catalog, Language, Text
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmEvent, AlarmFacts
 from ssgovern.model import DEFAULT_NAMESPACE
 
@@ -52,62 +51,88 @@ _WORDS = (
     Text("gc-pause", "GC 停顿"),
     Text("loop-lag", "事件循环延迟"),
 )
-_SENTENCES = {
-    "this is a test message; nothing is wrong": "这是一条测试消息，一切正常",
-    "its rule was removed, changed or turned off": "其规则已被删除、修改或关闭",
-    "nothing was reported for an hour": "已有一小时没有上报",
-    "once proposal {} is approved, the switch {} is on": "变更申请 {} 获批后，开关 {} 将打开",
-    "once proposal {} is approved, the switch {} is off": "变更申请 {} 获批后，开关 {} 将关闭",
-    "the switch {} is on": "开关 {} 已打开",
-    "the switch {} is off": "开关 {} 已关闭",
-    "the switch {} stays on, because it was turned on by hand": "开关 {} 是手动打开的，保持打开",
-    "{}: cannot turn the switch on: {}": "{}：无法打开开关：{}",
-    "{}: cannot turn the switch off: {}": "{}：无法关闭开关：{}",
-    "no rule defines the alarm of this switch: {}": "没有规则定义此开关的告警：{}",
-    "no such receiver: {}": "没有此接收方：{}",
-    "no such receiver": "没有此接收方",
-    "nothing to measure: fewer than {} calls in {}": "没有可测量的数据：调用少于 {} 次（{} 内）",
-    "nothing to measure: no calls in {}": "没有可测量的数据：{} 内没有调用",
-    "nothing to measure: nobody reports {}": "没有可测量的数据：没有进程或机器上报 {}",
-    "nothing to measure: no figure for {}": "没有可测量的数据：{} 没有数值",
-    "{} of {} is not evaluated: points were dropped": "未对 {}（{}）求值：有数据点被丢弃",
-    "{} of {} is a {}: correct the rule's metric": "{}（{}）的类型是 {}：请修改规则的 metric",
-    "a collector has just started, so metrics are not evaluated yet": (
-        "有采集器刚刚启动，暂不对应用指标求值"
-    ),
-    "no collector evaluates the alarms now, so they may be out of date: start a collector": (
-        "目前没有采集器对告警求值，状态可能已过时：请启动一个采集器"
-    ),
-    "the data of collector {} is missing": "缺少采集器 {} 的数据",
-    "a query failed: {}": "查询失败：{}",
-    "cannot list the changes: {}": "无法列出变更：{}",
-    "cannot repeat the open alarms to {}: {}": "无法向 {} 重发未恢复的告警：{}",
-    "cannot read {}: {}": "无法读取 {}：{}",
-    "cannot connect: {}": "无法连接：{}",
-    "no answer: {}": "没有应答：{}",
-    "status {}": "状态码 {}",
-    "receiver {}: {}": "接收方 {}：{}",
-    "only {} alarms are evaluated: narrow the rules for `*`": (
-        "只对 {} 个告警求值：请缩小 `*` 规则的范围"
-    ),
-    "too many {} to evaluate each by itself: {}": "对象（{}）过多，无法逐个求值：{}",
-    "{} less urgent alarms are evaluated and sent, but not listed": (
-        "另有 {} 个较不紧急的告警照常求值和发送，但未列出"
-    ),
-    "the {} of {} lies beyond its last bucket, so it may be higher than it reads: add larger"
-    " buckets": "{}（{}）超出了最后一个桶，实际值可能更高：请添加更大的桶",
-    "only {} rules are listed; all are evaluated": "只列出 {} 条规则，但全部都会求值",
-    "alarms hold {} switches: further ones are not thrown": "告警已占用 {} 个开关：不再打开更多",
-}
-"""The ledger stores English sentences, as the HTTP API shows them. `{}` stands for any text."""
+TURNING_ON = Text("cannot turn the switch on: {}", "无法打开开关：{}")
+TURNING_OFF = Text("cannot turn the switch off: {}", "无法关闭开关：{}")
 
 
-def sentence_text(english: str, language: Language) -> str:
-    """Translate a stored sentence. One from another release or from a peer stays as it is."""
-    for shape, chinese in _SENTENCES.items() if language == "zh" else ():
-        if found := re.fullmatch("(.+?)".join(map(re.escape, shape.split("{}"))), english):
-            return chinese.format(*found.groups())
-    return english
+class AlarmSentence(Catalog):
+    """The sentences that the ledger stores, in English, as the HTTP API shows them."""
+
+    TEST = Text("this is a test message; nothing is wrong", "这是一条测试消息，一切正常")
+    RULE_GONE = Text("its rule was removed, changed or turned off", "其规则已被删除、修改或关闭")
+    NO_REPORTS = Text("nothing was reported for an hour", "已有一小时没有上报")
+    PROPOSED_ON = Text(
+        "once proposal {} is approved, the switch {!r} is on", "变更申请 {} 获批后，开关 {} 将打开"
+    )
+    PROPOSED_OFF = Text(
+        "once proposal {} is approved, the switch {!r} is off", "变更申请 {} 获批后，开关 {} 将关闭"
+    )
+    SWITCH_ON = Text("the switch {!r} is on", "开关 {} 已打开")
+    SWITCH_OFF = Text("the switch {!r} is off", "开关 {} 已关闭")
+    STAYS_ON = Text(
+        "the switch {!r} stays on, because it was turned on by hand",
+        "开关 {} 是手动打开的，保持打开",
+    )
+    CANNOT_TURN_ON = Text("{}: " + TURNING_ON.en, "{}：" + TURNING_ON.zh)
+    CANNOT_TURN_OFF = Text("{}: " + TURNING_OFF.en, "{}：" + TURNING_OFF.zh)
+    NO_ALARM = Text("no rule defines the alarm of this switch: {}", "没有规则定义此开关的告警：{}")
+    UNKNOWN_RECEIVERS = Text("no such receiver: {}", "没有此接收方：{}")
+    NO_RECEIVER = Text("no such receiver", "没有此接收方")
+    FEW_CALLS = Text(
+        "nothing to measure: fewer than {} calls in {}", "没有可测量的数据：调用少于 {} 次（{} 内）"
+    )
+    NO_CALLS = Text("nothing to measure: no calls in {}", "没有可测量的数据：{} 内没有调用")
+    NO_REPORTER = Text(
+        "nothing to measure: nobody reports {}", "没有可测量的数据：没有进程或机器上报 {}"
+    )
+    NO_FIGURE = Text("nothing to measure: no figure for {}", "没有可测量的数据：{} 没有数值")
+    DROPPED = Text(
+        "{} of {} is not evaluated: points were dropped", "未对 {}（{}）求值：有数据点被丢弃"
+    )
+    WRONG_KIND = Text(
+        "{} of {} is a {}: correct the rule's metric", "{}（{}）的类型是 {}：请修改规则的 metric"
+    )
+    JUST_STARTED = Text(
+        "a collector has just started, so metrics are not evaluated yet",
+        "有采集器刚刚启动，暂不对应用指标求值",
+    )
+    NO_EVALUATOR = Text(
+        "no collector evaluates the alarms now, so they may be out of date: start a collector",
+        "目前没有采集器对告警求值，状态可能已过时：请启动一个采集器",
+    )
+    MISSING_DATA = Text("the data of collector {} is missing", "缺少采集器 {} 的数据")
+    QUERY_FAILED = Text("a query failed: {}", "查询失败：{}")
+    NO_CHANGES = Text("cannot list the changes: {}", "无法列出变更：{}")
+    CANNOT_REPEAT = Text(
+        "cannot repeat the open alarms to {!r}: {}", "无法向 {} 重发未恢复的告警：{}"
+    )
+    CANNOT_READ = Text("cannot read {}: {}", "无法读取 {}：{}")
+    CANNOT_CONNECT = Text("cannot connect: {}", "无法连接：{}")
+    NO_ANSWER = Text("no answer: {}", "没有应答：{}")
+    STATUS = Text("status {}", "状态码 {}")
+    OF_RECEIVER = Text("receiver {!r}: {}", "接收方 {}：{}")
+    MANY_ALARMS = Text(
+        "only {} alarms are evaluated: narrow the rules for `*`",
+        "只对 {} 个告警求值：请缩小 `*` 规则的范围",
+    )
+    MANY_SUBJECTS = Text(
+        "too many {} to evaluate each by itself: {}", "对象（{}）过多，无法逐个求值：{}"
+    )
+    UNLISTED = Text(
+        "{} less urgent alarms are evaluated and sent, but not listed",
+        "另有 {} 个较不紧急的告警照常求值和发送，但未列出",
+    )
+    BEYOND_BUCKETS = Text(
+        "the {} of {} lies beyond its last bucket, so it may be higher than it reads: add larger"
+        " buckets",
+        "{}（{}）超出了最后一个桶，实际值可能更高：请添加更大的桶",
+    )
+    MANY_RULES = Text(
+        "only {} rules are listed; all are evaluated", "只列出 {} 条规则，但全部都会求值"
+    )
+    MANY_HOLDS = Text(
+        "alarms hold {} switches: further ones are not thrown", "告警已占用 {} 个开关：不再打开更多"
+    )
 
 
 def word_text(english: str, language: Language) -> str:
@@ -199,6 +224,6 @@ def summary_text(event: AlarmEvent, language: Language = "en") -> str:
 
     If the alarm is firing, the hint from its rule is appended.
     """
-    said = sentence_text(event.detail, language) or reading_text(event, language)
+    said = AlarmSentence.translate(event.detail, language) or reading_text(event, language)
     hint = event.hint if event.change == "firing" else ""
     return Text(". ", "。").of(language).join(filter(None, (said, hint)))

@@ -8,8 +8,8 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.capabilities.transactions.console.texts import problem_text
 from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.transactions.ids import READ, SETTLE
@@ -38,7 +38,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     return {
         "transactions_url": lambda namespace, name: f"/transactions/{part(namespace)}/{part(name)}",
         "transactions_traces": _traces_url,
-        "transactions_problem": partial(problem_text, renderer.say),
+        "transactions_problem": partial(TransactionReason.translate, language=renderer.language),
     }
 
 

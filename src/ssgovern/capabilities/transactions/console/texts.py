@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable
-
 from ssgovern.bilingual import Text
 
 _OWN = {
@@ -108,16 +105,10 @@ _OWN = {
     "order_do": Text("do", "执行"),
     "order_confirm": Text("confirm", "确认"),
     "order_undo": Text("undo", "回滚"),
-    "no_worker": Text("no worker serves {what}", "没有执行方处理 {what}"),
-    "restored": Text(
-        "restored from a backup, which lacks later decisions", "从备份恢复，备份之后的决定已丢失"
-    ),
     "may_have_committed": Text(
         "This saga may have committed before. Aborting it takes that back.",
         "此 Saga 之前可能已经提交。中止它会撤销那次提交。",
     ),
-    "aborted": Text("aborted by an operator", "被运维人员中止"),
-    "timed_out": Text("timed out after {what}", "超时，时限 {what}"),
 }
 TEXTS = {
     "transactions": Text("Transactions", "事务"),
@@ -133,11 +124,3 @@ TEXTS = {
     "done_settle_transactions": Text("Settle the transaction {name}", "将事务 {name} 标记为已处理"),
     **{f"transactions_{key}": text for key, text in _OWN.items()},
 }
-
-
-def problem_text(say: Callable[..., str], english: str) -> str:
-    """Translate a sentence that a node wrote. A worker's words stay as they are."""
-    for key in ("no_worker", "restored", "aborted", "timed_out"):
-        if found := re.fullmatch(_OWN[key][0].replace("{what}", "(?P<what>.+)"), english):
-            return say(f"transactions_{key}", **found.groupdict())
-    return english

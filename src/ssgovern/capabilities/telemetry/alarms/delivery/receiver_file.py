@@ -14,6 +14,7 @@ from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.delivery.receiver_types import TYPES
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver, ReceiverList
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.input_problems import InputProblem
 from ssgovern.model.hosts import is_loopback
 from ssgovern.text import decode_text, looks_like
@@ -47,7 +48,7 @@ def parse_receivers(content: bytes) -> ReceiverList:
         try:
             receiver = _receiver(table)
         except ValueError as error:
-            found.problems.append(f"receiver {name[:100]!r}: {error}")
+            found.problems.append(AlarmSentence.OF_RECEIVER(name[:100], error))
         else:
             (heartbeats if receiver.type == "heartbeat" else found.receivers)[name] = receiver
     return found

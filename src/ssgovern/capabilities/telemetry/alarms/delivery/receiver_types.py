@@ -21,6 +21,7 @@ from ssgovern.capabilities.telemetry.alarms.delivery.messages import (
 from ssgovern.capabilities.telemetry.alarms.delivery.outbox import SendResult
 from ssgovern.capabilities.telemetry.alarms.delivery.receivers import AlarmReceiver
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNotice
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 
 _FOR_PEOPLE = ("repeat_if_unsure", "notices", "namespaces")
 _ALERTS_PATH = "/api/v2/alerts"
@@ -154,7 +155,7 @@ def result_of(receiver: AlarmReceiver, status: int, body: bytes) -> SendResult:
     The status alone is not enough, because chat services report their errors with status 200.
     """
     shown = shown_text(receiver, body.decode(errors="replace"))
-    error = f"status {status}: {shown}" if shown else f"status {status}"
+    error = AlarmSentence.STATUS(f"{status}: {shown}" if shown else status)
     if busy_codes := TYPES[receiver.type].busy_codes:
         code, words = _error_in(body)
         if code in busy_codes or (code and _BUSY_WORDS.search(words)):
@@ -166,7 +167,8 @@ def result_of(receiver: AlarmReceiver, status: int, body: bytes) -> SendResult:
     if status == 504:
         return SendResult("unknown", error)
     if status // 100 == 3:
-        return SendResult("failed", f"status {status}: redirects are not followed; correct the url")
+        error = AlarmSentence.STATUS(f"{status}: redirects are not followed; correct the url")
+        return SendResult("failed", error)
     return SendResult("retry" if status in _BUSY_STATUSES else "failed", error)
 
 

@@ -35,6 +35,7 @@ from ssgovern.capabilities.telemetry.alarms.delivery.receivers import (
     ReceiverList,
 )
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.sdk.calls.retry_after import retry_after_s
@@ -106,7 +107,7 @@ class AlarmSender:
         except (OSError, ValueError) as error:
             why = getattr(error, "strerror", None) or error
             last = self._last_read.get(path, ReceiverList({}, []))
-            return last._replace(problems=[f"cannot read {path}: {why}"])
+            return last._replace(problems=[AlarmSentence.CANNOT_READ(path, why)])
         self._last_read[path] = found
         return found
 
@@ -114,7 +115,7 @@ class AlarmSender:
         """Make one attempt to deliver events and notices."""
         receiver = self._known.receivers.get(name) or self._known.heartbeats.get(name)
         if receiver is None:
-            return SendResult("retry", "no such receiver")
+            return SendResult("retry", AlarmSentence.NO_RECEIVER())
         draft = MessageDraft(receiver, events, self._wall_ms(), self.console_url)
         attempt = _post if TYPES[receiver.type].request else _send_mail
         try:
@@ -146,7 +147,7 @@ class AlarmSender:
             namespace=COLLECTORS.namespace,
             service=COLLECTORS.service,
             name="test",
-            detail="this is a test message; nothing is wrong",
+            detail=AlarmSentence.TEST(),
         )
         return await self.send(name, [event])
 
@@ -180,11 +181,11 @@ def _post(draft: MessageDraft, timeout_s: float) -> SendResult:
     except URLError as error:
         # `URLError` is raised only before the whole request has been written, so the message has
         # not arrived and can be retried.
-        return SendResult("retry", f"cannot connect: {_describe(receiver, error.reason)}")
+        return SendResult("retry", AlarmSentence.CANNOT_CONNECT(_describe(receiver, error.reason)))
     except ValueError as error:
         return SendResult("failed", f"the url is not usable: {_describe(receiver, error)}")
     except (OSError, HTTPException) as error:
-        return SendResult("unknown", f"no answer: {_describe(receiver, error)}")
+        return SendResult("unknown", AlarmSentence.NO_ANSWER(_describe(receiver, error)))
 
 
 def _send_mail(draft: MessageDraft, timeout_s: float) -> SendResult:

@@ -26,6 +26,7 @@ from ssgovern.capabilities.telemetry.alarms.findings.open_findings import (
 from ssgovern.capabilities.telemetry.alarms.findings.outages import ControllerContact
 from ssgovern.capabilities.telemetry.alarms.findings.surveying import ClusterSurvey
 from ssgovern.capabilities.telemetry.alarms.items import change_record, read_record
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError
@@ -70,7 +71,7 @@ class FindingAnnouncer:
         known = self.sender.receivers()
         names = [*_asking(known), *known.heartbeats]
         failing = self._failures if self._is_controller() else {}
-        failures = [f"receiver {name!r}: {failing[name]}" for name in names if name in failing]
+        failures = [AlarmSentence.OF_RECEIVER(e, failing[e]) for e in names if e in failing]
         return NoticeFacts(
             receivers=names,
             problems=[*known.problems, *failures],

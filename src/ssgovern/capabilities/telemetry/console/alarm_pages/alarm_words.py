@@ -26,7 +26,7 @@ class AlarmWords(NamedTuple):
 
     def sentence(self, english: str) -> str:
         """Translate a stored problem or detail."""
-        return wording.sentence_text(english, self.language)
+        return wording.AlarmSentence.translate(english, self.language)
 
     def pick(self, text: Bilingual) -> str:
         """Return this language's form of a text."""

@@ -12,6 +12,7 @@ from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.console.addresses import HOME
 from ssgovern.capabilities.telemetry.console.alarm_pages import one_alarm, receivers
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
@@ -62,7 +63,9 @@ async def _fill(visit: PageVisit) -> None:
     states = Counter(
         (e.service if (e.service, e.name) in own else EVERY, e.name, e.phase) for e in found.alarms
     )
-    of_receivers = {f"receiver {name!r}: {error}" for name, error in found.failures.items()}
+    of_receivers = {
+        AlarmSentence.OF_RECEIVER(name, error) for name, error in found.failures.items()
+    }
     problems = [each for each in found.problems if each not in of_receivers]
     rules = [each for each in found.rules if wanted in f"{each.service} {each.name}".casefold()]
     rules.sort(key=lambda e: (not states[e.service, e.name, "firing"], not e.problem))
