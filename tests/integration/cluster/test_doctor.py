@@ -1,4 +1,4 @@
-"""`ss-govern doctor` and the verdict, against real nodes."""
+"""`ss-govern doctor` and the health rating, against real nodes."""
 
 from __future__ import annotations
 

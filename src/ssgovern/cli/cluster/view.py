@@ -22,7 +22,7 @@ _TONES = {"good": "good", "degraded": "warn", "bad": "bad"}
 
 
 def health_cell(health: Health) -> Cell:
-    """Return the verdict and its reasons as a coloured table cell."""
+    """Return the health rating and its reasons as a coloured table cell."""
     return Cell(f"{health.word.upper()}: {health.sentence}", _TONES[health.word])
 
 

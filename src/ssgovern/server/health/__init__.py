@@ -1,1 +1,1 @@
-"""The checks behind a cluster's verdict, and behind `ss-govern doctor` (ADR 64). All are pure."""
+"""The checks behind a cluster's health rating and `ss-govern doctor` (ADR 64). All are pure."""

@@ -1,4 +1,4 @@
-"""The checks of backups. None changes the verdict."""
+"""The checks of backups. None changes the health rating."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The checks that only `doctor` runs on the nodes' facts: the production checklist.
 
-None changes the verdict. A `warning` is a mistake in nearly every cluster; what a sound cluster may
+None changes the rating. A `warning` is a mistake in nearly every cluster; what a sound cluster may
 intend is `advice`. The texts are in English only, like the rest of the command line.
 """
 

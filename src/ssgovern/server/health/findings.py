@@ -1,7 +1,7 @@
-"""Findings, and the verdict that follows from them.
+"""Findings, and the cluster's health rating that follows from them.
 
 Invariant: only `detail` may hold paths, fingerprints or the values of settings, because every
-reader of the cluster's status sees the rest of a finding that changes the verdict.
+reader of the cluster's status sees the rest of a finding that changes the rating.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from ssgovern.server.health.wording import WORDING
 from ssgovern.wire.pb import health_pb2
 
 Level = Literal["bad", "degraded", "warning", "advice"]
-"""`bad`: requests fail. `degraded`: they soon may. `warning`: a mistake that leaves the verdict
+"""`bad`: requests fail. `degraded`: they soon may. `warning`: a mistake that leaves the rating
 unchanged. `advice`: possibly intended.
 """
 LEVELS: tuple[Level, ...] = ("bad", "degraded", "warning", "advice")
-Verdict = Literal["good", "degraded", "bad"]
+HealthRating = Literal["good", "degraded", "bad"]
 BackupAge = int | Literal["never", "unknown"]
 """Milliseconds since the last online backup."""
 
@@ -41,7 +41,7 @@ class Finding:
     """What the finding is about, if `check` and `nodes` do not identify it."""
 
     @property
-    def changes_verdict(self) -> bool:
+    def changes_rating(self) -> bool:
         """Whether the cluster is not good."""
         return self.level in ("bad", "degraded")
 
@@ -94,9 +94,9 @@ def by_node(values: Mapping[int, str]) -> str:
 
 
 class Health(NamedTuple):
-    """A cluster's verdict, its reasons in one sentence, and all findings, the gravest first."""
+    """A cluster's rating, its reasons in one sentence, and all findings, the gravest first."""
 
-    word: Verdict
+    word: HealthRating
     sentence: str
     findings: tuple[Finding, ...]
     versions: Mapping[int, str]
@@ -105,12 +105,12 @@ class Health(NamedTuple):
 
 
 def rated(findings: Iterable[Finding], versions: Mapping[int, str], if_good: str) -> Health:
-    """Return the verdict. `if_good` is the sentence of a good cluster."""
+    """Return the rating. `if_good` is the sentence of a good cluster."""
     ordered = tuple(sorted(findings, key=lambda each: LEVELS.index(each.level)))
-    reasons = dict.fromkeys(each.problem for each in ordered if each.changes_verdict)
+    reasons = dict.fromkeys(each.problem for each in ordered if each.changes_rating)
     if not reasons:
         return Health("good", if_good, ordered, versions)
-    word: Verdict = "bad" if ordered[0].level == "bad" else "degraded"
+    word: HealthRating = "bad" if ordered[0].level == "bad" else "degraded"
     return Health(word, ", ".join(reasons), ordered, versions)
 
 

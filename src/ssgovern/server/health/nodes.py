@@ -1,7 +1,7 @@
 """The checks of the nodes' own facts: keys, certificates, clocks, disks, links and settings.
 
 Invariants: a node that does not answer is bad news, but one that is merely older is not. No state
-that an upgrade, a rotation or a rolling change of settings passes through changes the verdict.
+that an upgrade, a rotation or a rolling change of settings passes through changes the rating.
 """
 
 from __future__ import annotations

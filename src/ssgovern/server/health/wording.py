@@ -1,4 +1,4 @@
-"""The problem and the remedy of each finding of the verdict.
+"""The problem and the remedy of each finding of the health rating.
 
 `{nodes}` is `node 1` or `nodes 1, 2`, and `{ids}` the bare ids.
 """

@@ -246,7 +246,7 @@ def test_health_checks_are_shown_with_their_remedies(level: Level, headline: str
     assert '<span class="version">1.0</span>' in cluster
 
 
-def test_a_team_learns_only_the_verdict_of_health_checks() -> None:
+def test_a_team_learns_only_the_health_rating() -> None:
     """A user who may not open the Cluster page sees no finding on the Overview either."""
     site = Site()
     site.findings = (found("settings-differ", "bad", key="tls.ca"),)

@@ -1,4 +1,4 @@
-"""The checks of the nodes' facts, and the verdict that follows."""
+"""The checks of the nodes' facts, and the rating that follows."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssgovern.server.health.nodes import check_nodes
 from ssgovern.wire.pb import health_pb2 as pb
 
 
-def verdict(reports: Reports, live: tuple[int, ...] = (1, 2, 3)) -> Health:
+def health_of(reports: Reports, live: tuple[int, ...] = (1, 2, 3)) -> Health:
     return rated(check_nodes(reports, live), {}, "fine")
 
 
@@ -25,7 +25,7 @@ def with_keys(*held: str, used: str = "") -> Reports:
 
 def test_a_sound_cluster_has_no_findings() -> None:
     """Settings that belong to one node may differ."""
-    assert verdict(sound()) == ("good", "fine", (), {}, "unknown")
+    assert health_of(sound()) == ("good", "fine", (), {}, "unknown")
 
 
 @pytest.mark.parametrize(
@@ -43,11 +43,11 @@ def test_a_sound_cluster_has_no_findings() -> None:
         (("a", "", ""), "", "good"),
     ],
 )
-def test_keys_change_the_verdict_only_if_a_secret_can_be_unreadable(
+def test_keys_change_the_rating_only_if_a_secret_can_be_unreadable(
     held: tuple[str, ...], used: str, word: str
 ) -> None:
     """Every difference is named."""
-    health = verdict(with_keys(*held, used=used))
+    health = health_of(with_keys(*held, used=used))
     assert health.word == word
     assert [each.check[:5] for each in health.findings] == ["keys-"]
 
@@ -84,13 +84,13 @@ def reported(**fields: object) -> Callable[[pb.NodeReport], None]:
         (reported(error="timed out"), "degraded", "node 3 does not answer"),
     ],
 )
-def test_what_fails_requests_or_soon_will_changes_the_verdict(
+def test_what_fails_requests_or_soon_will_changes_the_rating(
     change: Callable[[pb.NodeReport], None], word: str, problem: str
 ) -> None:
     """A short-lived certificate and a slow response are no faults."""
     reports = sound()
     change(reports[2])
-    health = verdict(reports)
+    health = health_of(reports)
     assert health.word == word
     assert problem in health.sentence
 
@@ -102,7 +102,7 @@ def test_an_upgrade_and_a_rolling_change_of_settings_stay_good() -> None:
     reports[0].facts.settings["a.newer_key"] = "1"
     older = pb.NodeFacts(status={"version": "0.4.0"})
     reports[2] = pb.NodeReport(node_id=3, facts=older, is_older=True)
-    health = verdict(reports)
+    health = health_of(reports)
     assert health.word == "good"
     assert [(each.check, each.detail) for each in health.findings] == [
         ("settings-differ", "node 1: 9000; node 2: 5000"),
@@ -116,7 +116,7 @@ def test_ports_may_differ_in_number_but_not_in_being_open() -> None:
     reports = sound()
     for report, port in zip(reports, ("8848", "8858", "0"), strict=True):
         report.facts.settings["nacos.port"] = port
-    assert [each.detail for each in verdict(reports).findings] == ["nodes 1, 2: on; node 3: off"]
+    assert [each.detail for each in health_of(reports).findings] == ["nodes 1, 2: on; node 3: off"]
     for report in reports[1:]:
         report.facts.settings["node.machine"] = "shared"
-    assert verdict(reports).findings == ()
+    assert health_of(reports).findings == ()

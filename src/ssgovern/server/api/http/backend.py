@@ -60,7 +60,7 @@ class Backend(Protocol):
     async def health(
         self, *, is_admin: bool, age_s_max: float = 0.5, wait_s: float | None = None
     ) -> Health:
-        """Return the cluster's verdict, from facts of its nodes that may be `age_s_max` old.
+        """Rate the cluster's health, from facts of its nodes that may be `age_s_max` old.
 
         After `wait_s`, older facts are used. Raises the same errors as `registry`.
         """

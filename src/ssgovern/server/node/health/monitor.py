@@ -1,7 +1,7 @@
 """Asks all live nodes for their facts, and checks them, for the command line, HTTP and the console.
 
 Invariants: nothing is collected unless a caller asks; callers share one collection, so a reader
-cannot multiply the load; only an admin gets details, or findings that leave the verdict unchanged.
+cannot multiply the load; only an admin gets details, or findings that leave the rating unchanged.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class HealthMonitor:
         self._findings: list[Finding] = []
         self._versions: dict[int, str] = {}
         self.known_facts: Facts = {}
-        """The facts of the nodes that answered the latest collection for a verdict."""
+        """The facts of the nodes that answered the latest collection for a rating."""
         self._collected_s = float("-inf")
         self._collecting: asyncio.Event | None = None
 
@@ -61,7 +61,7 @@ class HealthMonitor:
     async def health(
         self, *, is_admin: bool, age_s_max: float = _FRESH_S, wait_s: float | None = None
     ) -> Health:
-        """Return the verdict. The placement is current; the facts may be `age_s_max` old.
+        """Return the rating. The placement is current; the facts may be `age_s_max` old.
 
         After `wait_s` the collection goes on, and this call uses the previous one.
         """
@@ -162,5 +162,5 @@ def _visible(findings: list[Finding], is_admin: bool) -> list[Finding]:
     return [
         each if each.check in _PUBLIC else replace(each, detail="")
         for each in findings
-        if each.changes_verdict or each.check in (*_PUBLIC, "pending")
+        if each.changes_rating or each.check in (*_PUBLIC, "pending")
     ]

@@ -143,16 +143,16 @@ class ClusterSurvey:
 
 
 def for_people(findings: list[Finding]) -> Iterator[Finding]:
-    """Reduce the verdict's findings to one message for each thing that needs attention."""
+    """Reduce the health findings to one message for each thing that needs attention."""
     is_any_away = any(each.check == "node-away" for each in findings)
     why_away = {
         each.nodes: each
         for each in findings
-        if each.check == "unreachable" and not (each.changes_verdict or each.cause)
+        if each.check == "unreachable" and not (each.changes_rating or each.cause)
     }
     for each in findings:
         if each.check == "node-away":
-            # The verdict only counts the nodes that are away.
+            # The rating only counts the nodes that are away.
             detail = why_away[each.nodes].detail if each.nodes in why_away else each.detail
             yield replace(each, problem=f"{named(each.nodes)} is away", detail=detail)
         elif each.check == "copies-missing" and is_any_away:
