@@ -9,7 +9,7 @@ import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
-from ssgovern.capabilities.rules.enforcement.judging import sentinel_items, verdicts_on
+from ssgovern.capabilities.rules.enforcement.judging import process_statuses, sentinel_items
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus, Shortfall
 from ssgovern.capabilities.rules.enforcement.wording import CAUSES
 from ssgovern.model import Instance
@@ -57,7 +57,7 @@ def status(kind: str, rule: str, **fields: Any) -> RuleStatus:
     )
     wanted = sentinel_items(document.rules, evidence)
     evidence = replace(evidence, readers={each: readers.get(each, []) for each in wanted})
-    return RuleStatus.of("r", verdicts_on(document.rules[0], document, evidence))
+    return RuleStatus.of("r", process_statuses(document.rules[0], document, evidence))
 
 
 def outcome(kind: str, rule: str, **fields: Any) -> str:
@@ -123,7 +123,7 @@ def test_an_entrance_needs_a_process_that_sees_the_request(
         followers=followers,
         reports={lane.title: {each.session_id: each for each in followers}},
     )
-    found = RuleStatus.of("r", verdicts_on(lane.rules[0], lane, evidence))
+    found = RuleStatus.of("r", process_statuses(lane.rules[0], lane, evidence))
     assert " ".join(each.cause for each in found.shortfalls) == expected
     assert bool(found.enforcing) == (not expected)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from ssgovern.capabilities.rules.enforcement.status import ProcessVerdict
+from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.model.instance import is_of_dubbo
@@ -43,7 +43,7 @@ class ServiceEvidence:
     has_split: bool = False
     """Whether the service's routes and switches reach Dubbo in one item with a `split`."""
     group: str = DEFAULT_GROUP
-    withheld: Mapping[str, ProcessVerdict] = field(default_factory=dict)
+    withheld: Mapping[str, ProcessStatus] = field(default_factory=dict)
     """For the title of each document that Sentinel and Dubbo do not receive, the reason."""
 
     @property

@@ -13,7 +13,7 @@ from dataclasses import replace
 from ssgovern.capabilities.rules.enforcement import of_sentinel
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of, name_of
 from ssgovern.capabilities.rules.enforcement.of_ejection import unprotected
-from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVerdict, named
+from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessStatus, named
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
@@ -46,29 +46,29 @@ _REST_CLIENTS = "RestTemplate/RestClient"
 """The starter's name for the clients whose time-outs only their request factory can set."""
 
 
-def verdicts_on(
+def process_statuses(
     rule: Rule, document: RuleDocument, evidence: ServiceEvidence
-) -> list[ProcessVerdict]:
+) -> list[ProcessStatus]:
     """Judge the processes of one service that would have to apply a rule of a document."""
     alone = replace(document, rules=(rule,))
     if document.kind in GATEWAY_KINDS:
         gateways = (e for e in evidence.followers if _is_gateway(e) and _serves(e, evidence))
         found = [_of_follower(each, alone, evidence) for each in gateways]
-        return found or [ProcessVerdict("", "no-gateway")]
+        return found or [ProcessStatus("", "no-gateway")]
     if not (isinstance(rule, LimitRule) and rule.at == "callee"):
         only_gateways = isinstance(rule, LimitRule) and rule.at == "gateway"
         found = list(_of_callers(alone, evidence, only_gateways=only_gateways))
         if isinstance(rule, LaneRule):
             found += _of_entrances(rule, alone, evidence)
         if isinstance(rule, BreakerRule) and (unable := without_ejection(rule, evidence)):
-            overruled = {ProcessVerdict(each.process) for each in unable}
+            overruled = {ProcessStatus(each.process) for each in unable}
             found = [each for each in found if each not in overruled] + unable
         is_absent = not (evidence.instances or document.service == EVERY_SERVICE)
         is_for_sentinel = isinstance(rule, LimitRule | BreakerRule | SwitchRule)
         if not found and is_absent and is_for_sentinel and evidence.group != DEFAULT_GROUP:
             # The name may be that of a route in a Spring Cloud Gateway, which never registers.
-            return [ProcessVerdict("", "absent-from-group")]
-        return found or [ProcessVerdict("", "no-gateway" if only_gateways else "no-callers")]
+            return [ProcessStatus("", "absent-from-group")]
+        return found or [ProcessStatus("", "no-gateway" if only_gateways else "no-callers")]
     found = list(_of_instances(alone, evidence))
     if not found and document.service != EVERY_SERVICE:
         # The SDK applies the limits of an outside host or a guarded block in the caller.
@@ -76,7 +76,7 @@ def verdicts_on(
         found = [_of_follower(each, alone, evidence) for each in callers]
     if not evidence.instances:
         found += of_sentinel.of_unregistered(rule, evidence)
-    return found or [ProcessVerdict("", "no-instances")]
+    return found or [ProcessStatus("", "no-instances")]
 
 
 def proxies_calling(evidence: ServiceEvidence) -> list[Subscriber]:
@@ -84,16 +84,16 @@ def proxies_calling(evidence: ServiceEvidence) -> list[Subscriber]:
     return [each for each in _governed_callers(evidence) if not (_is_sdk(each) or _is_poller(each))]
 
 
-def without_ejection(rule: BreakerRule, evidence: ServiceEvidence) -> list[ProcessVerdict]:
+def without_ejection(rule: BreakerRule, evidence: ServiceEvidence) -> list[ProcessStatus]:
     """Judge the proxies in which a breaker cannot eject the instances of some destination."""
     callers = [each for each in proxies_calling(evidence) if _may_match(rule, each)]
     rules = evidence.in_force or evidence.rules
     names = unprotected(rule, evidence.service, rules, evidence.instances) if callers else []
-    return [ProcessVerdict(name_of(e), "too-few-instances", named(names)) for e in callers if names]
+    return [ProcessStatus(name_of(e), "too-few-instances", named(names)) for e in callers if names]
 
 
 def sentinel_items(rules: Sequence[Rule], evidence: ServiceEvidence) -> set[str]:
-    """Return the items whose readers `verdicts_on` needs in `evidence.readers`."""
+    """Return the items whose readers `process_statuses` needs in `evidence.readers`."""
     callers = {e.service for e in evidence.subscribers if e.port or _is_poller(e)}
     own = [evidence.service] if _unguarded(evidence)[0] or not evidence.instances else []
     found: set[str] = set()
@@ -132,10 +132,10 @@ def _serves(client: Subscriber, evidence: ServiceEvidence) -> bool:
 
 def _of_follower(
     client: Subscriber, alone: RuleDocument, evidence: ServiceEvidence
-) -> ProcessVerdict:
+) -> ProcessStatus:
     [rule], name = alone.rules, name_of(client)
     if unknown := features_of(alone) - {*client.features}:
-        return ProcessVerdict(name, "too-old", ", ".join(sorted(unknown)))
+        return ProcessStatus(name, "too-old", ", ".join(sorted(unknown)))
     gaps = reports.unobeyed(alone, client.features)
     if gaps and _is_void(rule, gaps):
         return _of_gaps(client, gaps, "setting-off", "unsupported")
@@ -143,9 +143,9 @@ def _of_follower(
     if (version := evidence.versions.get(alone.title)) is not None:
         if report is not None and report.rejection:
             cause = "rejected" if rule.id in report.rejection else "document-rejected"
-            return ProcessVerdict(name, cause, report.rejection)
+            return ProcessStatus(name, cause, report.rejection)
         if report is None or report.version < version:
-            return ProcessVerdict(name, "behind")
+            return ProcessStatus(name, "behind")
     if gaps:
         untimed = reports.values_of("no-timeouts", client.features)
         needs_factory = _REST_CLIENTS in untimed and any(each.name == "timeouts" for each in gaps)
@@ -155,9 +155,9 @@ def _of_follower(
         # An SDK warns about a document only if it lacks one of its fallbacks.
         is_lacked = report.warning and roles.having(rule.fallback) not in client.roles
         if is_lacked:
-            return ProcessVerdict(name, "no-fallback", rule.fallback)
+            return ProcessStatus(name, "no-fallback", rule.fallback)
     is_short = isinstance(rule, CallRule) and 0 < (rule.timeout_s or 0) < _NOTICEABLY_LATE_S
-    return ProcessVerdict(name, "late-timeout" * (is_short and roles.LATE_TIMEOUTS in client.roles))
+    return ProcessStatus(name, "late-timeout" * (is_short and roles.LATE_TIMEOUTS in client.roles))
 
 
 def _is_void(rule: Rule, gaps: Sequence[Gap]) -> bool:
@@ -172,13 +172,11 @@ def _is_void(rule: Rule, gaps: Sequence[Gap]) -> bool:
     return bool(own) and all(any(each.covers(path) for each in lost) for path in own)
 
 
-def _of_gaps(
-    client: Subscriber, gaps: Sequence[Gap], if_off: str, otherwise: str
-) -> ProcessVerdict:
+def _of_gaps(client: Subscriber, gaps: Sequence[Gap], if_off: str, otherwise: str) -> ProcessStatus:
     settings = reports.values_of("off", client.features)
     if settings and any(each.name in CLOSABLE_GAPS for each in gaps):
-        return ProcessVerdict(name_of(client), if_off, settings[0])
-    return ProcessVerdict(name_of(client), otherwise, ", ".join(map(str, gaps)))
+        return ProcessStatus(name_of(client), if_off, settings[0])
+    return ProcessStatus(name_of(client), otherwise, ", ".join(map(str, gaps)))
 
 
 # --- the service's instances ---------------------------------------------------------------
@@ -220,7 +218,7 @@ def _unguarded(evidence: ServiceEvidence) -> tuple[list[Instance], list[Instance
     return [each for _, each in left if each.available], counted
 
 
-def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[ProcessVerdict]:
+def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[ProcessStatus]:
     service, (left, counted) = evidence.service, _unguarded(evidence)
     yield from (_of_follower(each, alone, evidence) for each in _guards(evidence))
     is_spring = any(_is_poller(each) and _serves(each, evidence) for each in evidence.followers)
@@ -234,12 +232,12 @@ def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[Pr
     judged = {each.id for each in java}
     for instance in (each for each in left if each.id not in judged):
         twins = [each.address for each in counted if each.host == instance.host][:NAMED_MAX]
-        yield ProcessVerdict(f"{service} at {' or '.join((instance.address, *twins))}", cause)
+        yield ProcessStatus(f"{service} at {' or '.join((instance.address, *twins))}", cause)
 
 
 def _of_entrances(
     lane: LaneRule, alone: RuleDocument, evidence: ServiceEvidence
-) -> Iterator[ProcessVerdict]:
+) -> Iterator[ProcessStatus]:
     """Judge the instances at which requests should enter a lane.
 
     Only a service that `at` names in full counts: a pattern also fits services that call nothing.
@@ -263,7 +261,7 @@ def _of_entrances(
     has_starter = any(map(_is_poller, serving))
     for instance in _unguarded(evidence)[0]:
         if _is_of_spring(instance) or not has_starter:
-            yield ProcessVerdict(f"{service} at {instance.address}", cause)
+            yield ProcessStatus(f"{service} at {instance.address}", cause)
 
 
 def _reads_request(entrance: LaneEntrance) -> bool:
@@ -298,7 +296,7 @@ def _governed_callers(evidence: ServiceEvidence) -> Iterator[Subscriber]:
 
 def _of_callers(
     alone: RuleDocument, evidence: ServiceEvidence, *, only_gateways: bool
-) -> Iterator[ProcessVerdict]:
+) -> Iterator[ProcessStatus]:
     [rule] = alone.rules
     if not evidence.instances and alone.service == EVERY_SERVICE:
         return
@@ -311,7 +309,7 @@ def _of_callers(
         elif only_gateways and not _is_gateway(client):
             continue
         elif roles.calling_as("") in client.roles and not _fits(rule, ""):
-            yield ProcessVerdict(name_of(client), "anonymous-caller")
+            yield ProcessStatus(name_of(client), "anonymous-caller")
         else:
             yield _of_follower(client, alone, evidence)
     if evidence.instances:
@@ -320,24 +318,24 @@ def _of_callers(
         item := _replacing(rule, evidence)
     ):
         # Dubbo 2.7 registers only its interfaces, so its application has no instances.
-        yield ProcessVerdict("", "dubbo-replaced", item)
+        yield ProcessStatus("", "dubbo-replaced", item)
 
 
-def _of_old_consumers(rule: Rule, evidence: ServiceEvidence) -> Iterator[ProcessVerdict]:
+def _of_old_consumers(rule: Rule, evidence: ServiceEvidence) -> Iterator[ProcessStatus]:
     is_condition = isinstance(rule, RouteRule | SwitchRule)
     for name, release in evidence.old_consumers.items():
         lacks_matchers = release.startswith(dubbo.WITHOUT_MATCHERS)
         if is_condition and evidence.has_split:
-            yield ProcessVerdict(name, "dubbo-split")
+            yield ProcessStatus(name, "dubbo-split")
         elif lacks_matchers and is_condition and rule.match.headers:
-            yield ProcessVerdict(name, "dubbo-headers")
+            yield ProcessStatus(name, "dubbo-headers")
         elif lacks_matchers and isinstance(rule, LaneRule):
-            yield ProcessVerdict(name, "dubbo-lane")
+            yield ProcessStatus(name, "dubbo-lane")
 
 
 def _of_ungoverned_callers(
     rule: Rule, evidence: ServiceEvidence, *, only_gateways: bool
-) -> Iterator[ProcessVerdict]:
+) -> Iterator[ProcessStatus]:
     governed = {each.session_id for each in evidence.followers}
     reaches_dubbo = (
         evidence.is_dubbo
@@ -355,28 +353,28 @@ def _of_ungoverned_callers(
         elif client.port and isinstance(rule, LimitRule | BreakerRule | SwitchRule):
             yield from _of_java_caller(client, rule, evidence, only_gateways=only_gateways)
         elif not only_gateways:
-            yield ProcessVerdict(name_of(client), "ungoverned-caller")
+            yield ProcessStatus(name_of(client), "ungoverned-caller")
     for port in () if only_gateways else {*evidence.ports} - {e.port for e in evidence.subscribers}:
         if reaches_dubbo and port in ("nacos", "zookeeper"):
             yield _of_dubbo("", port, rule, evidence)
         else:
-            yield ProcessVerdict("", "other-port", port)
+            yield ProcessStatus("", "other-port", port)
 
 
-def _of_dubbo(process: str, port: str, rule: Rule, evidence: ServiceEvidence) -> ProcessVerdict:
+def _of_dubbo(process: str, port: str, rule: Rule, evidence: ServiceEvidence) -> ProcessStatus:
     if withheld := evidence.withheld.get(rule.document):
         return withheld._replace(process=process)
     if replacing := _replacing(rule, evidence):
-        return ProcessVerdict(process, "dubbo-replaced", replacing)
+        return ProcessStatus(process, "dubbo-replaced", replacing)
     if gaps := [each for each in DUBBO.gaps_in(rule) if each.name != "enter"]:
         cause = "unsupported" if _is_void(rule, gaps) else "partly-supported"
-        return ProcessVerdict(process, cause, ", ".join(map(str, gaps)))
+        return ProcessStatus(process, cause, ", ".join(map(str, gaps)))
     # Consumers on the Nacos port do not register, so `old_consumers` cannot name the old ones.
     if port == "nacos" and isinstance(rule, RouteRule) and rule.split:
-        return ProcessVerdict(process, "dubbo-release", "3.3")
+        return ProcessStatus(process, "dubbo-release", "3.3")
     if port == "nacos" and (isinstance(rule, LaneRule) or rule.match.headers):
-        return ProcessVerdict(process, "dubbo-release", "3.2")
-    return ProcessVerdict(process, "dubbo")
+        return ProcessStatus(process, "dubbo-release", "3.2")
+    return ProcessStatus(process, "dubbo")
 
 
 def _replacing(rule: Rule, evidence: ServiceEvidence) -> str:
@@ -394,11 +392,11 @@ def _replacing(rule: Rule, evidence: ServiceEvidence) -> str:
 
 def _of_java_caller(
     client: Subscriber, rule: Rule, evidence: ServiceEvidence, *, only_gateways: bool
-) -> Iterator[ProcessVerdict]:
+) -> Iterator[ProcessStatus]:
     if only_gateways and not of_sentinel.is_gateway(client.service, evidence):
         return
     if client.port and client.service == client.client_name:
-        yield ProcessVerdict(name_of(client), "not-checked", "its application's name is unknown")
+        yield ProcessStatus(name_of(client), "not-checked", "its application's name is unknown")
     else:
         yield of_sentinel.of_caller(name_of(client), client.service, rule, evidence)
 

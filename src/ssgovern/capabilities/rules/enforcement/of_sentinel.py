@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of
-from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessVerdict
+from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessStatus
 from ssgovern.capabilities.rules.java import gateway, sentinel
 from ssgovern.model import Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
@@ -33,8 +33,8 @@ class SentinelOffer(NamedTuple):
     """The rule's path, unless the application is known to have such a route."""
     ignored: str = ""
     """The fields that the translation leaves out."""
-    withheld: ProcessVerdict | None = None
-    """The verdict if the rule's group keeps it from Sentinel."""
+    withheld: ProcessStatus | None = None
+    """The status if the rule's group keeps it from Sentinel."""
 
 
 def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
@@ -86,57 +86,57 @@ def is_gateway(application: str, evidence: ServiceEvidence) -> bool:
 
 def of_caller(
     process: str, application: str, rule: Rule, evidence: ServiceEvidence
-) -> ProcessVerdict:
+) -> ProcessStatus:
     """Judge a caller. Its data source has a connection of its own, so any of them stands for it."""
     offer = offer_of(rule, evidence)
-    found = [verdict for _, verdict in _data_sources(application, offer, evidence)]
+    found = [status for _, status in _data_sources(application, offer, evidence)]
     found.sort(key=lambda each: each.cause in ("sentinel-resource", "sentinel-path"))
     return next(iter(found), _absent(application, offer, evidence))._replace(process=process)
 
 
 def of_instances(
     instances: Sequence[Instance], rule: Rule, evidence: ServiceEvidence
-) -> Iterator[ProcessVerdict]:
+) -> Iterator[ProcessStatus]:
     """Judge a service's instances. Each has one data source for an item, so they are counted."""
     service, offer = evidence.service, offer_of(rule, evidence)
     sources = list(_data_sources(service, offer, evidence))
     # An instance may register another address than it connects from, so the rest forms one group.
     shared = {each.host for each in evidence.instances} & {host for host, _ in sources}
-    groups: defaultdict[str, tuple[list[Instance], list[ProcessVerdict]]]
+    groups: defaultdict[str, tuple[list[Instance], list[ProcessStatus]]]
     groups = defaultdict(lambda: ([], []))
     for each in instances:
         groups[each.host if each.host in shared else ""][0].append(each)
-    for host, verdict in sources:
-        groups[host if host in shared else ""][1].append(verdict)
-    for members, verdicts in groups.values():
-        verdicts.sort(key=lambda each: not each.cause)
-        verdicts += [_absent(service, offer, evidence)] * (len(members) - len(verdicts))
+    for host, status in sources:
+        groups[host if host in shared else ""][1].append(status)
+    for members, statuses in groups.values():
+        statuses.sort(key=lambda each: not each.cause)
+        statuses += [_absent(service, offer, evidence)] * (len(members) - len(statuses))
         addresses = [each.address for each in members]
         hosts = sorted({each.host for each in members})[:NAMED_MAX]
-        if len(set(verdicts)) == 1 or len(members) == 1:
-            yield from (verdicts[0]._replace(process=f"{service} at {e}") for e in addresses)
+        if len(set(statuses)) == 1 or len(members) == 1:
+            yield from (statuses[0]._replace(process=f"{service} at {e}") for e in addresses)
             continue
-        for verdict in set(verdicts) if members else ():
-            count = min(verdicts.count(verdict), len(members))
+        for status in set(statuses) if members else ():
+            count = min(statuses.count(status), len(members))
             named = f"{count} of the {len(members)} instances of {service} at {'/'.join(hosts)}"
-            yield verdict._replace(process=named)
+            yield status._replace(process=named)
 
 
-def of_unregistered(rule: Rule, evidence: ServiceEvidence) -> list[ProcessVerdict]:
+def of_unregistered(rule: Rule, evidence: ServiceEvidence) -> list[ProcessStatus]:
     """Judge an application that registers no instance, and is known only by its data sources."""
     service = evidence.service
     if not has_sentinel(service, evidence):
         return []
     offer, name = offer_of(rule, evidence), f"{service} (Sentinel)"
     sources = _data_sources(service, offer, evidence)
-    found = [verdict._replace(process=f"{name} at {host}") for host, verdict in sources]
+    found = [status._replace(process=f"{name} at {host}") for host, status in sources]
     return found or [_absent(service, offer, evidence)._replace(process=name)]
 
 
 def _data_sources(
     application: str, offer: SentinelOffer, evidence: ServiceEvidence
-) -> Iterator[tuple[str, ProcessVerdict]]:
-    """Yield the host of each reader of an item that holds the rule, and the verdict on it."""
+) -> Iterator[tuple[str, ProcessStatus]]:
+    """Yield the host of each reader of an item that holds the rule, and its status."""
     # A gateway's adapter has no resources for paths, so a gateway obeys only its own item.
     is_of_gateway = is_gateway(application, evidence)
     for suffix, needs in offer.suffixes.items():
@@ -144,38 +144,38 @@ def _data_sources(
         if is_of_gateway and suffix == _FLOWS:
             continue
         for reader in evidence.readers.get(item) or ():
-            verdict = _of_reader(reader, item, needs, is_stored=bool(evidence.versions))
+            status = _of_reader(reader, item, needs, is_stored=bool(evidence.versions))
             groups = application + gateway.API_GROUPS
-            needs_groups = suffix == gateway.FLOWS and not (needs or verdict.cause)
+            needs_groups = suffix == gateway.FLOWS and not (needs or status.cause)
             if needs_groups and all(each.rejection for each in evidence.readers.get(groups) or ()):
-                verdict = ProcessVerdict("", "no-data-source", groups)
-            if offer.ignored and verdict.cause in ("", "sentinel-resource"):
-                verdict = ProcessVerdict("", "partly-supported", offer.ignored)
-            if suffix == _FLOWS and offer.unseen_path and not verdict.cause:
-                verdict = ProcessVerdict("", "sentinel-path", offer.unseen_path)
-            yield host_of(reader), verdict
+                status = ProcessStatus("", "no-data-source", groups)
+            if offer.ignored and status.cause in ("", "sentinel-resource"):
+                status = ProcessStatus("", "partly-supported", offer.ignored)
+            if suffix == _FLOWS and offer.unseen_path and not status.cause:
+                status = ProcessStatus("", "sentinel-path", offer.unseen_path)
+            yield host_of(reader), status
 
 
-def _of_reader(reader: Subscriber, item: str, needs: str, *, is_stored: bool) -> ProcessVerdict:
+def _of_reader(reader: Subscriber, item: str, needs: str, *, is_stored: bool) -> ProcessStatus:
     if reader.rejection:
-        return ProcessVerdict("", "reader-refused", f"{item} is {reader.rejection}")
+        return ProcessStatus("", "reader-refused", f"{item} is {reader.rejection}")
     if reader.version:
-        return ProcessVerdict("", "item-replaced", item)
+        return ProcessStatus("", "item-replaced", item)
     if reader.behind_s and is_stored:
-        # `--wait` waits for the readers whose verdict names an item.
-        return ProcessVerdict("", "behind", item if reader.says and reader.connected else "")
-    return ProcessVerdict("", "sentinel-resource", needs) if needs else ProcessVerdict("")
+        # `--wait` waits for the readers whose status names an item.
+        return ProcessStatus("", "behind", item if reader.says and reader.connected else "")
+    return ProcessStatus("", "sentinel-resource", needs) if needs else ProcessStatus("")
 
 
-def _absent(application: str, offer: SentinelOffer, evidence: ServiceEvidence) -> ProcessVerdict:
-    """Return the verdict on a process that reads none of the items that hold the rule."""
+def _absent(application: str, offer: SentinelOffer, evidence: ServiceEvidence) -> ProcessStatus:
+    """Return the status of a process that reads none of the items that hold the rule."""
     if offer.withheld:
         return offer.withheld
     items = [application + each for each in offer.suffixes]
     if any(evidence.readers.get(each) is None for each in items):
-        return ProcessVerdict("", "not-checked", f"no right to list the readers of {items[0]}")
+        return ProcessStatus("", "not-checked", f"no right to list the readers of {items[0]}")
     is_of_gateway = is_gateway(application, evidence)
     usable = [each for each in items if each.endswith(gateway.FLOWS) == is_of_gateway]
     if not usable and offer.obstacle:
-        return ProcessVerdict("", "not-for-sentinel", offer.obstacle)
-    return ProcessVerdict("", "no-data-source", (usable or items)[0])
+        return ProcessStatus("", "not-for-sentinel", offer.obstacle)
+    return ProcessStatus("", "no-data-source", (usable or items)[0])

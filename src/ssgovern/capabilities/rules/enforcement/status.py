@@ -1,4 +1,4 @@
-"""A rule's status, and how it follows from the verdicts on single processes. Pure."""
+"""A rule's status, and how it follows from the statuses of single processes. Pure."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ class Shortfall(NamedTuple):
         return f"{self.named}{self.named and ': '}{reason}.{remedy and f' {remedy}.'}"
 
 
-class ProcessVerdict(NamedTuple):
+class ProcessStatus(NamedTuple):
     """Whether one process enforces a rule."""
 
     process: str
-    """Empty if the verdict concerns no single process."""
+    """Empty if the status concerns no single process."""
     cause: str = ""
     """Empty if the process enforces the rule; otherwise as in `Shortfall`."""
     detail: str = ""
@@ -66,10 +66,10 @@ class RuleStatus(NamedTuple):
     shortfalls: tuple[Shortfall, ...]
 
     @classmethod
-    def of(cls, rule: str, verdicts: Iterable[ProcessVerdict]) -> RuleStatus:
-        """Group verdicts by their cause."""
+    def of(cls, rule: str, statuses: Iterable[ProcessStatus]) -> RuleStatus:
+        """Group statuses by their cause."""
         groups: dict[tuple[str, str], list[str]] = {}
-        for process, cause, detail in sorted(set(verdicts)):
+        for process, cause, detail in sorted(set(statuses)):
             groups.setdefault((cause, detail), []).extend(filter(None, [process]))
         enforcing = tuple(groups.pop(("", ""), ()))
         found = [Shortfall(cause, tuple(each), detail) for (cause, detail), each in groups.items()]

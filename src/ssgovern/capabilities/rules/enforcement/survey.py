@@ -14,13 +14,13 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.judging import (
+    process_statuses,
     proxies_calling,
     sentinel_items,
-    verdicts_on,
     without_ejection,
 )
 from ssgovern.capabilities.rules.enforcement.of_sentinel import has_sentinel
-from ssgovern.capabilities.rules.enforcement.status import ProcessVerdict, RuleStatus
+from ssgovern.capabilities.rules.enforcement.status import ProcessStatus, RuleStatus
 from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
@@ -119,22 +119,22 @@ class RuleSurvey:
             for each in documents
             if (rules := tuple(rule for rule in each.rules if rule.in_force(self._now_s)))
         ]
-        verdicts: dict[str, list[ProcessVerdict]] = {r.id: [] for d in documents for r in d.rules}
+        statuses: dict[str, list[ProcessStatus]] = {r.id: [] for d in documents for r in d.rules}
         alarms = [each for each in documents if each.kind == "alarm"]
         others = [each for each in documents if each.kind != "alarm"]
         wide = [each for each in others if each.service == EVERY_SERVICE]
         pending = {each.title for each in documents}
         surveyed: list[ServiceEvidence] = []
 
-        def add(some: Iterable[RuleDocument], verdict: ProcessVerdict) -> None:
+        def add(some: Iterable[RuleDocument], status: ProcessStatus) -> None:
             for rule in (rule for each in some for rule in each.rules):
-                verdicts[rule.id].append(verdict)
+                statuses[rule.id].append(status)
 
         try:
             async with asyncio.timeout(self._patience_s) as timeout:
                 services = await self._services(others, only)
                 if len(services) > limits.STATUS_SERVICES_MAX:
-                    add(wide, ProcessVerdict("", "not-checked", "there are too many services"))
+                    add(wide, ProcessStatus("", "not-checked", "there are too many services"))
                 wide_left = limits.STATUS_SERVICES_MAX
                 for key, is_wide in services.items():
                     own = [
@@ -148,10 +148,10 @@ class RuleSurvey:
                     try:
                         evidence = await self._evidence(key, applying, versions)
                     except SsGovernError as error:
-                        add(applying, ProcessVerdict("", "not-checked", error.message))
+                        add(applying, ProcessStatus("", "not-checked", error.message))
                     else:
                         for document, rule in ((d, r) for d in applying for r in d.rules):
-                            verdicts[rule.id] += verdicts_on(rule, document, evidence)
+                            statuses[rule.id] += process_statuses(rule, document, evidence)
                         surveyed.append(evidence)
                         if not self._has_deadline:
                             timeout.reschedule(asyncio.get_running_loop().time() + self._patience_s)
@@ -163,11 +163,11 @@ class RuleSurvey:
             reason = error.message if isinstance(error, SsGovernError) else "it takes too long"
             add(
                 (e for e in documents if e.title in pending),
-                ProcessVerdict("", "not-checked", reason),
+                ProcessStatus("", "not-checked", reason),
             )
-        verdicts |= {k: v for k, v in _weakened_breakers(surveyed).items() if k not in verdicts}
-        idle = [ProcessVerdict("", "no-instances")]
-        return [RuleStatus.of(rule, found or idle) for rule, found in verdicts.items()]
+        statuses |= {k: v for k, v in _weakened_breakers(surveyed).items() if k not in statuses}
+        idle = [ProcessStatus("", "no-instances")]
+        return [RuleStatus.of(rule, found or idle) for rule, found in statuses.items()]
 
     async def _services(
         self, documents: Sequence[RuleDocument], only: str
@@ -231,19 +231,19 @@ class RuleSurvey:
 
     async def _withheld(
         self, evidence: ServiceEvidence, names: Sequence[DocumentName]
-    ) -> dict[str, ProcessVerdict]:
+    ) -> dict[str, ProcessStatus]:
         """Return why Sentinel and Dubbo do not receive documents of a service's own group."""
         service, group = evidence.service, evidence.group
         if not (titles := [each.title for each in names if each.service == service]):
             return {}
         if not evidence.instances:
-            return dict.fromkeys(titles, ProcessVerdict("", "absent-from-group"))
+            return dict.fromkeys(titles, ProcessStatus("", "absent-from-group"))
         keys = (each.key for each in await self._registry.services(service))
         if others := [e for e in keys if e.service == service and e.group != group]:
             where = ", ".join(e.group for e in others if self._may_read(e)) or "another group"
-            return dict.fromkeys(titles, ProcessVerdict("", "several-groups", where))
+            return dict.fromkeys(titles, ProcessStatus("", "several-groups", where))
         return {
-            name.title: ProcessVerdict("", "dormant")
+            name.title: ProcessStatus("", "dormant")
             for name, version, _ in (await self._store.listed(service) if evidence.versions else ())
             if is_dormant(group, name, version.labels)
         }
@@ -361,19 +361,19 @@ class RuleSurvey:
             # A client may call itself something that no item can be named after.
             return ()
 
-    async def _of_collectors(self) -> ProcessVerdict:
+    async def _of_collectors(self) -> ProcessStatus:
         try:
             await self._ask_telemetry("status")
         except PermissionDeniedError as error:
-            return ProcessVerdict("", "not-checked", error.message)
+            return ProcessStatus("", "not-checked", error.message)
         except SsGovernError as error:
-            return ProcessVerdict("", "no-collector", error.message.rstrip("."))
-        return ProcessVerdict("a telemetry collector")
+            return ProcessStatus("", "no-collector", error.message.rstrip("."))
+        return ProcessStatus("a telemetry collector")
 
 
-def _weakened_breakers(surveyed: Iterable[ServiceEvidence]) -> dict[str, list[ProcessVerdict]]:
+def _weakened_breakers(surveyed: Iterable[ServiceEvidence]) -> dict[str, list[ProcessStatus]]:
     """Judge the stored breakers that the surveyed routes and lanes may leave without effect."""
-    found: dict[str, list[ProcessVerdict]] = {}
+    found: dict[str, list[ProcessStatus]] = {}
     for evidence in (each for each in surveyed if each.rules.routes or each.rules.lanes):
         for breaker in evidence.in_force.breakers if evidence.in_force else ():
             if unable := without_ejection(breaker, evidence):
@@ -382,7 +382,7 @@ def _weakened_breakers(surveyed: Iterable[ServiceEvidence]) -> dict[str, list[Pr
 
 
 def _complete(found: ServiceSubscribers) -> ServiceSubscribers:
-    """Raise unless every node has answered: a missing client would turn a verdict around."""
+    """Raise unless every node has answered: a missing client would turn a status around."""
     if found.unanswered:
         raise UnavailableError(f"node {found.unanswered[0]} does not answer")
     return found
