@@ -37,7 +37,7 @@ async def _measure(cluster: Cluster, rate: int, processes: int) -> Run:
         await asyncio.sleep(_BURST_S + _STEADY_S)
         killed = time.monotonic()
         service.primary.kill()
-        # Leave time for the verdicts on the last calls.
+        # Leave time for the decisions on the last calls.
         await asyncio.sleep(_FAILOVER_S + 0.5)
     compare = service.trace.compare
     return compare(service.began + _BURST_S, killed), compare(killed, killed + _FAILOVER_S)

@@ -81,13 +81,13 @@ class SharedLimitService:
             # The limit has just been removed, and Envoy has yet to hear of it.
             return True
         counter = counter_of("\0".join(map(unquote, values.split(",")[1:])))
-        verdict = limiter.take(counter, asyncio.get_running_loop().time())
-        if not isinstance(verdict, Ticket):
-            return verdict is None
+        decision = limiter.take(counter, asyncio.get_running_loop().time())
+        if not isinstance(decision, Ticket):
+            return decision is None
         settled = asyncio.Event()
-        verdict.wake = settled.set
+        decision.wake = settled.set
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(verdict.wait_s):
-                if not verdict.is_settled:
+            async with asyncio.timeout(decision.wait_s):
+                if not decision.is_settled:
                     await settled.wait()
-        return verdict.granted
+        return decision.granted

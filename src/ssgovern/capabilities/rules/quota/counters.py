@@ -52,7 +52,7 @@ class CounterTable:
         *,
         was_alone: bool = False,
     ) -> tuple[bool, CounterState]:
-        """Admit and count one call if there is room. Return the verdict and the new state.
+        """Admit and count one call if there is room. Return the decision and the new state.
 
         `was_alone` means that the client's `estimate` includes calls that no node has counted.
         """

@@ -93,22 +93,22 @@ class LimitedRequest:
         for limit in ahead:
             if limit.matches is always or limit.matches(facts):
                 key = "" if limit.key_of is None else limit.key_of(facts)
-                verdict = limit.limiter.take(key, now_s)
-                if verdict is None:
+                decision = limit.limiter.take(key, now_s)
+                if decision is None:
                     self._taken.append((limit, key))
                     self._runtime.counts.passed[limit.counted_as] += 1
                     continue
-                self._hold_up(limit, key, verdict, now_s)
+                self._hold_up(limit, key, decision, now_s)
                 return False
         self._admitted_s = now_s
         return True
 
-    def _hold_up(self, limit: LimitPlan, key: str, verdict: Ticket | float, now_s: float) -> None:
-        """Queue or reject the request, according to the limit's verdict."""
-        if isinstance(verdict, Ticket):
-            self._wait_for(verdict, (limit, key), now_s)
+    def _hold_up(self, limit: LimitPlan, key: str, decision: Ticket | float, now_s: float) -> None:
+        """Queue or reject the request, according to the limit's decision."""
+        if isinstance(decision, Ticket):
+            self._wait_for(decision, (limit, key), now_s)
         else:
-            self._reject(limit, verdict)
+            self._reject(limit, decision)
 
     def _wait_for(
         self, ticket: Ticket, awaited: tuple[LimitPlan, str] | None, now_s: float

@@ -52,7 +52,7 @@ class Ticket:
         return f"<Ticket {self.wait_s:g} s granted={self.granted} settled={self.is_settled}>"
 
     def settle(self, granted: bool) -> None:
-        """End the wait with a verdict. Any thread may call this."""
+        """End the wait with a decision. Any thread may call this."""
         self.granted = granted
         self.is_settled = True
         wake = self.wake

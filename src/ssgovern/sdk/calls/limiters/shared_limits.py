@@ -30,7 +30,7 @@ from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.model import LimitRule
-from ssgovern.sdk.rules.quota.bucket import CallVerdict, CounterState, GrantedShare
+from ssgovern.sdk.rules.quota.bucket import CallDecision, CounterState, GrantedShare
 from ssgovern.sdk.rules.quota.estimates import CounterEstimate, CounterEstimates
 from ssgovern.sdk.rules.quota.share_bucket import ShareBucket
 from ssgovern.wire.codec import key_to_wire
@@ -67,13 +67,13 @@ def _kind_of(rule: LimitRule) -> type[ShareBucket | CounterEstimates | RateLimit
 
 
 class _PendingCall(NamedTuple):
-    """One call that waits for the primary's verdict."""
+    """One call that waits for the primary's decision."""
 
     estimates: CounterEstimates
     request: quota_pb2.TakeRequest
     ticket: Ticket
-    alone: CallVerdict
-    """The verdict if the primary does not answer in time."""
+    alone: CallDecision
+    """The decision if the primary does not answer in time."""
     deadline_s: float
 
 
@@ -207,11 +207,11 @@ class SharedLimits:
 
     # --- counted limits --------------------------------------------------------------------
 
-    def ask(self, estimates: CounterEstimates, counter: bytes) -> CallVerdict | Ticket:
+    def ask(self, estimates: CounterEstimates, counter: bytes) -> CallDecision | Ticket:
         """Decide one call under a limit that the primary counts call by call.
 
-        Returns the verdict if it is known at once. Otherwise returns a ticket, on which the call
-        waits for the primary's verdict. The caller must hold the lock.
+        Returns the decision if it is known at once. Otherwise returns a ticket, on which the call
+        waits for the primary's decision. The caller must hold the lock.
         """
         now_s = self.now_s()
         estimate = estimates.of(counter, now_s)
@@ -222,9 +222,9 @@ class SharedLimits:
         if not is_silent and (rejection := estimates.certain_rejection(estimate)):
             return rejection
         if is_silent or is_paused or self._pending >= limits.QUOTA_CLIENT_REQUESTS_MAX:
-            verdict = estimates.take_alone(estimate)
-            estimate.taken += verdict.admitted
-            return verdict
+            decision = estimates.take_alone(estimate)
+            estimate.taken += decision.admitted
+            return decision
         request = self._take_request(estimates, counter, estimate)
         estimate.taken = 0
         alone = estimates.take_alone(estimate)
@@ -253,7 +253,7 @@ class SharedLimits:
         # With `wait`, the ticket's own time-out is longer than a call waits for the primary.
         timer = self._loop.call_at(call.deadline_s, self._settle, call.ticket, call.alone)
         response = await self._request("take", call.request, quota_pb2.TakeResponse)
-        verdict = call.alone
+        decision = call.alone
         with self.lock:
             now_s = self.now_s()
             is_late = now_s >= call.deadline_s
@@ -264,10 +264,12 @@ class SharedLimits:
                 self._on_answered()
                 state = CounterState(response.used, response.asked)
                 call.estimates.on_answer(call.request.counter, state, now_s, is_late=is_late)
-                verdict = CallVerdict(response.admitted, call.estimates.bucket.delay_s(state.used))
+                decision = CallDecision(
+                    response.admitted, call.estimates.bucket.delay_s(state.used)
+                )
         if not is_late:
             timer.cancel()
-            self._settle(call.ticket, verdict)
+            self._settle(call.ticket, decision)
 
     async def _probe(self) -> None:
         """Find out whether a silent primary answers again, by sending it an empty report."""
@@ -281,12 +283,12 @@ class SharedLimits:
     def _on_answered(self) -> None:
         self._silent_from_s = self.now_s() + _SILENT_S if self._pending else inf
 
-    def _settle(self, ticket: Ticket, verdict: CallVerdict) -> None:
-        if verdict.admitted and verdict.delay_s:
+    def _settle(self, ticket: Ticket, decision: CallDecision) -> None:
+        if decision.admitted and decision.delay_s:
             ticket.granted = True
-            self._loop.call_later(verdict.delay_s, ticket.settle, verdict.admitted)
+            self._loop.call_later(decision.delay_s, ticket.settle, decision.admitted)
         else:
-            ticket.settle(verdict.admitted)
+            ticket.settle(decision.admitted)
 
 
 class SharedLimiter:
@@ -314,7 +316,7 @@ class SharedLimiter:
             if isinstance(state, ShareBucket):
                 if not state.is_active:
                     shared.activate(self._name, state)
-                found: CallVerdict | Ticket = state.take(shared.now_s())
+                found: CallDecision | Ticket = state.take(shared.now_s())
             else:
                 # Send only a hash of the key, because a key may be a credential and may have any
                 # length.

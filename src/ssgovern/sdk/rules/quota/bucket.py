@@ -15,15 +15,15 @@ _MEMORY_S, _MEMORY_CALLS = 5.0, 20
 _ROUNDING = 1e-9
 
 
-class CallVerdict(NamedTuple):
+class CallDecision(NamedTuple):
     """Whether a call is admitted, and how long it waits before it starts or should be retried."""
 
     admitted: bool
     delay_s: float = 0.0
 
 
-ADMITTED = CallVerdict(admitted=True)
-CLOSED = CallVerdict(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
+ADMITTED = CallDecision(admitted=True)
+CLOSED = CallDecision(admitted=False, delay_s=limits.QUOTA_LEASE_MS / 1000.0)
 
 
 class CounterState(NamedTuple):

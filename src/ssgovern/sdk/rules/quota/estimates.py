@@ -18,7 +18,7 @@ from ssgovern.sdk.rules.quota.bucket import (
     ADMITTED,
     CLOSED,
     Bucket,
-    CallVerdict,
+    CallDecision,
     CounterState,
 )
 
@@ -73,11 +73,11 @@ class CounterEstimates:
             estimate.asked_here = self.bucket.faded(estimate.asked_here, seconds)
         return estimate
 
-    def certain_rejection(self, estimate: CounterEstimate) -> CallVerdict | None:
+    def certain_rejection(self, estimate: CounterEstimate) -> CallDecision | None:
         """Return a rejection if the primary would certainly reject the call, and else None."""
         return None if self.bucket.has_room(estimate.used) else self._rejection(estimate.used)
 
-    def take_alone(self, estimate: CounterEstimate) -> CallVerdict:
+    def take_alone(self, estimate: CounterEstimate) -> CallDecision:
         """Decide a call without the primary, in the way that the rule's `alone` field says."""
         if self._alone != "last-share":
             return ADMITTED if self._alone == "open" else CLOSED
@@ -88,7 +88,7 @@ class CounterEstimates:
         if not self.bucket.has_room(before):
             return self._rejection(before)
         estimate.used_alone += 1.0 / estimate.share
-        return CallVerdict(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
+        return CallDecision(admitted=True, delay_s=self.bucket.delay_s(before + 1.0))
 
     def on_answer(
         self, counter: bytes, state: CounterState, now_s: float, *, is_late: bool = False
@@ -106,5 +106,5 @@ class CounterEstimates:
         estimate.share = min(1.0, max(estimate.asked_here, 0.5) / earlier) if earlier > 0.5 else 1.0
         estimate.asked_here += 1.0
 
-    def _rejection(self, used: float) -> CallVerdict:
-        return CallVerdict(admitted=False, delay_s=self.bucket.delay_s(used + 1.0))
+    def _rejection(self, used: float) -> CallDecision:
+        return CallDecision(admitted=False, delay_s=self.bucket.delay_s(used + 1.0))

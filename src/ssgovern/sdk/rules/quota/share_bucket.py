@@ -20,7 +20,7 @@ from ssgovern.sdk.rules.quota.bucket import (
     DEMAND_MAX,
     WHOLE,
     Bucket,
-    CallVerdict,
+    CallDecision,
     GrantedShare,
 )
 
@@ -81,7 +81,7 @@ class ShareBucket:
 
     # --- calls -----------------------------------------------------------------------------
 
-    def take(self, now_s: float) -> CallVerdict:
+    def take(self, now_s: float) -> CallDecision:
         """Decide on one call."""
         if not self.is_active:
             self._activate(now_s)
@@ -90,17 +90,17 @@ class ShareBucket:
         if now_s >= self._lease_ends_s and self._alone != "last-share":
             return ADMITTED if self._alone == "open" else CLOSED
         self._fill(now_s)
-        verdict = ADMITTED
+        decision = ADMITTED
         if self._tokens < 1.0:
             # Queue calls for the due share, because a client that has just joined may hold none.
             part = self.share if self._grant is None else self._grant.due / WHOLE
             calls_per_s = self._whole.calls_per_s * part
             delay_s = (1.0 - self._tokens) / calls_per_s if calls_per_s else math.inf
             if delay_s > self._whole.wait_s:
-                return CallVerdict(admitted=False, delay_s=min(delay_s, _LEASE_S))
-            verdict = CallVerdict(admitted=True, delay_s=delay_s)
+                return CallDecision(admitted=False, delay_s=min(delay_s, _LEASE_S))
+            decision = CallDecision(admitted=True, delay_s=delay_s)
         self._tokens -= 1.0
-        return verdict
+        return decision
 
     def give_back(self) -> None:
         """Undo an admission, because another rule rejected the call."""

@@ -183,9 +183,9 @@ def test_a_call_waits_for_its_share_only_as_long_as_the_rule_allows(share: int) 
     bucket = ShareBucket(rule(200, wait_s=0.045))
     bucket.take(0.0)
     bucket.on_grant(GrantedShare(share, HALF, 2, contended=True), 0.0, 0.0)
-    verdicts = [bucket.take(0.0) for _ in range(4)]
-    assert [each.admitted for each in verdicts] == [True, True, True, False]
-    assert [each.delay_s for each in verdicts] == pytest.approx([0.02, 0.03, 0.04, 0.05])
+    decisions = [bucket.take(0.0) for _ in range(4)]
+    assert [each.admitted for each in decisions] == [True, True, True, False]
+    assert [each.delay_s for each in decisions] == pytest.approx([0.02, 0.03, 0.04, 0.05])
 
 
 def test_alone_a_client_admits_its_part_of_a_counted_limit() -> None:

@@ -51,17 +51,17 @@ async def limiter(registry: ssgovern.Registry, **fields: Any) -> AsyncIterator[S
 
 
 async def passes(found: SharedLimiter, key: str = "") -> bool:
-    verdict = await asyncio.to_thread(found.take, key, 0.0)
-    if isinstance(verdict, Ticket):
-        await until(lambda: verdict.is_settled)
-        return verdict.granted
-    return verdict is None
+    decision = await asyncio.to_thread(found.take, key, 0.0)
+    if isinstance(decision, Ticket):
+        await until(lambda: decision.is_settled)
+        return decision.granted
+    return decision is None
 
 
 def test_a_client_that_asks_is_never_parked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A parked socket is read later than a call waits for its verdict."""
+    """A parked socket is read later than a call waits for its decision."""
 
     async def body(served: Served) -> None:
         server, parked = served.node.server, []
