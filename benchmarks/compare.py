@@ -237,7 +237,7 @@ def _evidence(rounds: Rounds, shared_cores: int) -> list[str]:
         )
     lines = [
         (
-            f"{name}, {rounds.contender.operation}: {_verdict(usage, gain)}. {shares};"
+            f"{name}, {rounds.contender.operation}: {_saturation(usage, gain)}. {shares};"
             f" twice the depth {deeper} ({gain:+.0%}); p50 {humane(typical.p50_s, 's')},"
             f" p99 {humane(typical.p99_s, 's')}"
         )
@@ -250,7 +250,7 @@ def _evidence(rounds: Rounds, shared_cores: int) -> list[str]:
     return lines
 
 
-def _verdict(usage: Shares, gain: float) -> str:
+def _saturation(usage: Shares, gain: float) -> str:
     if usage.load > _LOAD_SHARE_MAX:
         return "NOT saturated, the load generator had little to spare"
     if gain > _GAIN_MAX:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ssgovern.model import ServiceKey
 from ssgovern.sim.judges.histories import Answer, Histories, RecordedRequest, describe
-from ssgovern.sim.judges.linearizability import Verdict
+from ssgovern.sim.judges.linearizability import Conclusion
 
 KEY = ServiceKey("default", "default", "recorded")
 
@@ -26,17 +26,17 @@ def _say(
         histories.answered(call, answer=answer)
 
 
-def _verdict(*said: tuple[RecordedRequest, Answer | None]) -> Verdict:
+def _conclusion(*said: tuple[RecordedRequest, Answer | None]) -> Conclusion:
     histories = Histories(Clock())
     for request, answer in said:
         _say(histories, request, answer)
-    return histories.judge()[KEY].verdict
+    return histories.judge()[KEY].conclusion
 
 
 def test_reads_reflect_earlier_writes() -> None:
     """Registrations, updates and removals show in the reads after them."""
     assert (
-        _verdict(
+        _conclusion(
             (RecordedRequest("get"), ()),
             (RecordedRequest("register", "x", 1.0), True),
             (RecordedRequest("register", "y", 2.0), True),
@@ -47,7 +47,7 @@ def test_reads_reflect_earlier_writes() -> None:
             (RecordedRequest("update", "y", 9.0), False),
             (RecordedRequest("get"), (("x", 3.0),)),
         )
-        is Verdict.LINEARIZABLE
+        is Conclusion.LINEARIZABLE
     )
 
 
@@ -62,15 +62,15 @@ def test_answers_that_do_not_fit_are_found() -> None:
         (RecordedRequest("get"), ()),
         (RecordedRequest("get"), (("x", 2.0),)),
     ):
-        assert _verdict(registered, wrong) is Verdict.IMPOSSIBLE, wrong
+        assert _conclusion(registered, wrong) is Conclusion.IMPOSSIBLE, wrong
 
 
 def test_a_write_without_an_answer_may_show_or_not() -> None:
     """An unanswered write may or may not be visible, but must not appear and then vanish."""
     lost: tuple[RecordedRequest, Answer | None] = (RecordedRequest("register", "x", 1.0), None)
     there, gone = (RecordedRequest("get"), (("x", 1.0),)), (RecordedRequest("get"), ())
-    assert _verdict(lost, gone, there) is Verdict.LINEARIZABLE
-    assert _verdict(lost, there, gone) is Verdict.IMPOSSIBLE
+    assert _conclusion(lost, gone, there) is Conclusion.LINEARIZABLE
+    assert _conclusion(lost, there, gone) is Conclusion.IMPOSSIBLE
 
 
 def test_a_rejected_write_has_no_effect() -> None:
@@ -79,7 +79,7 @@ def test_a_rejected_write_has_no_effect() -> None:
     histories.begin("a", KEY, RecordedRequest("register", "x", 1.0)).refused()
     _say(histories, RecordedRequest("get"), (("x", 1.0),))
     [judgement] = histories.judge().values()
-    assert judgement.verdict is Verdict.IMPOSSIBLE
+    assert judgement.conclusion is Conclusion.IMPOSSIBLE
     assert "recorded" in describe(KEY, judgement)
     assert "x" in describe(KEY, judgement)
 
@@ -90,6 +90,6 @@ def test_a_read_without_an_answer_says_nothing() -> None:
     histories.begin("a", KEY, RecordedRequest("get"))
     _say(histories, RecordedRequest("register", "x", 1.0), True, who="b")
     [judgement] = histories.judge().values()
-    assert judgement.verdict is Verdict.LINEARIZABLE
+    assert judgement.conclusion is Conclusion.LINEARIZABLE
     assert judgement.placed == 1
     assert not describe(KEY, judgement)

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from ssgovern.sim.judges.linearizability import Judgement, TimedOperation, Verdict, judge
+from ssgovern.sim.judges.linearizability import Conclusion, Judgement, TimedOperation, judge
 
 State = int
 Request = tuple[str, int]
@@ -37,7 +37,7 @@ def judged(*history: Op, steps_max: int = 100_000) -> Judgement:
 
 def test_an_empty_history_is_linearizable() -> None:
     """A history without operations is linearizable."""
-    assert judged().verdict is Verdict.LINEARIZABLE
+    assert judged().conclusion is Conclusion.LINEARIZABLE
 
 
 def test_sequential_operations() -> None:
@@ -48,14 +48,14 @@ def test_sequential_operations() -> None:
         op("a", 4, 5, ("write", 8)),
         op("b", 6, 7, ("read", 0), 8),
     )
-    assert found == Judgement(Verdict.LINEARIZABLE, 4, ())
+    assert found == Judgement(Conclusion.LINEARIZABLE, 4, ())
 
 
 def test_a_read_beside_a_write_may_see_either() -> None:
     """A read concurrent with a write may return the old or the new value."""
     for seen in (0, 7):
         found = judged(op("a", 0, 10, ("write", 7)), op("b", 4, 5, ("read", 0), seen))
-        assert found.verdict is Verdict.LINEARIZABLE
+        assert found.conclusion is Conclusion.LINEARIZABLE
 
 
 def test_a_stale_read_is_found() -> None:
@@ -64,7 +64,7 @@ def test_a_stale_read_is_found() -> None:
         op("a", 0, 1, ("write", 7)),
         op("b", 2, 3, ("read", 0), 0),
     )
-    assert found.verdict is Verdict.IMPOSSIBLE
+    assert found.conclusion is Conclusion.IMPOSSIBLE
     assert found.placed == 1
     assert "b: ('read', 0) -> 0" in found.stuck[0]
 
@@ -76,7 +76,7 @@ def test_reads_that_go_back_are_found() -> None:
         op("b", 1, 2, ("read", 0), 7),
         op("c", 3, 4, ("read", 0), 0),
     )
-    assert found.verdict is Verdict.IMPOSSIBLE
+    assert found.conclusion is Conclusion.IMPOSSIBLE
 
 
 def test_a_lost_write_is_found() -> None:
@@ -86,7 +86,7 @@ def test_a_lost_write_is_found() -> None:
         op("b", 0, 1, ("write", 8), None),
         op("c", 2, 3, ("read", 0), 0),
     )
-    assert found.verdict is Verdict.IMPOSSIBLE
+    assert found.conclusion is Conclusion.IMPOSSIBLE
 
 
 def test_an_unanswered_write_may_take_effect_late_or_never() -> None:
@@ -100,7 +100,7 @@ def test_an_unanswered_write_may_take_effect_late_or_never() -> None:
             op("c", 4, 5, ("read", 0), first),
             op("c", 6, 7, ("read", 0), second),
         )
-        assert found.verdict is Verdict.LINEARIZABLE, (first, second)
+        assert found.conclusion is Conclusion.LINEARIZABLE, (first, second)
 
 
 def test_an_unanswered_write_takes_effect_at_most_once() -> None:
@@ -111,29 +111,29 @@ def test_an_unanswered_write_takes_effect_at_most_once() -> None:
         op("b", 4, 5, ("write", 8)),
         op("c", 6, 7, ("read", 0), 7),
     )
-    assert found.verdict is Verdict.IMPOSSIBLE
+    assert found.conclusion is Conclusion.IMPOSSIBLE
 
 
 def test_an_effect_does_not_precede_its_cause() -> None:
     """A value is not read before anybody began to write it."""
     found = judged(op("c", 0, 1, ("read", 0), 7), op("a", 2, 3, ("write", 7)))
-    assert found.verdict is Verdict.IMPOSSIBLE
+    assert found.conclusion is Conclusion.IMPOSSIBLE
 
 
 def test_answers_of_writes_count() -> None:
     """Two additions that returned the same sum are not linearizable."""
     fits = judged(op("a", 0, 9, ("add", 1), 1), op("b", 0, 9, ("add", 1), 2))
-    assert fits.verdict is Verdict.LINEARIZABLE
+    assert fits.conclusion is Conclusion.LINEARIZABLE
     twice = judged(op("a", 0, 9, ("add", 1), 1), op("b", 0, 9, ("add", 1), 1))
-    assert twice.verdict is Verdict.IMPOSSIBLE
+    assert twice.conclusion is Conclusion.IMPOSSIBLE
 
 
 def test_a_search_that_takes_too_long_says_so() -> None:
-    """A search that exceeds its budget gives no verdict."""
+    """A search that exceeds its budget gives no conclusion."""
     history = [op(f"c{n}", 0, 9, ("add", 1 << n), None) for n in range(12)]
     history.append(op("r", 10, 11, ("read", 0), -1))
-    assert judged(*history, steps_max=50).verdict is Verdict.UNDECIDED
-    assert judged(*history).verdict is Verdict.IMPOSSIBLE
+    assert judged(*history, steps_max=50).conclusion is Conclusion.UNDECIDED
+    assert judged(*history).conclusion is Conclusion.IMPOSSIBLE
 
 
 def _simulated(rng: random.Random, clients: int, rounds: int) -> list[Op]:
@@ -164,13 +164,13 @@ def test_histories_of_one_machine_pass_and_spoilt_ones_do_not(seed: int) -> None
     """A generated history is linearizable until a read returns a value never written."""
     rng = random.Random(seed)
     history = _simulated(rng, clients=4, rounds=20)
-    assert judged(*history).verdict is Verdict.LINEARIZABLE
+    assert judged(*history).conclusion is Conclusion.LINEARIZABLE
 
     reads = [index for index, each in enumerate(history) if each.request[0] == "read"]
     index = rng.choice(reads)
     spoilt = history[index]
     history[index] = op(spoilt.client, spoilt.invoked, spoilt.returned, spoilt.request, -5)
-    assert judged(*history).verdict is not Verdict.LINEARIZABLE
+    assert judged(*history).conclusion is not Conclusion.LINEARIZABLE
 
 
 def _by_trying_all(history: list[Op]) -> bool:
@@ -220,5 +220,5 @@ def test_the_search_agrees_with_the_definition(seed: int) -> None:
                 None if unknown else answer,
             )
         )
-    expected = Verdict.LINEARIZABLE if _by_trying_all(history) else Verdict.IMPOSSIBLE
-    assert judged(*history).verdict is expected
+    expected = Conclusion.LINEARIZABLE if _by_trying_all(history) else Conclusion.IMPOSSIBLE
+    assert judged(*history).conclusion is expected

@@ -80,7 +80,7 @@ def inspect(
         print_json(seen.document())
     else:
         _show_summary(seen)
-    return EXIT_OK if seen.segments and seen.end.verdict is not LogEnding.CORRUPT else EXIT_FAILED
+    return EXIT_OK if seen.segments and seen.end.ending is not LogEnding.CORRUPT else EXIT_FAILED
 
 
 _OTHER_STORIES = {
@@ -130,7 +130,7 @@ class _Seen:
 
 def _end_document(end: EndSeen) -> dict[str, object]:
     return {
-        "verdict": end.verdict.value,
+        "verdict": end.ending.value,
         "segment": end.segment,
         "offset": end.offset,
         "message": end.message,
@@ -152,7 +152,7 @@ def _show_summary(seen: _Seen) -> None:
         {
             "records": kinds or "none",
             "shards": str(len(seen.shards)),
-            "end": Cell(f"{end.verdict.value}: {end.message}{where}", _TONES[end.verdict]),
+            "end": Cell(f"{end.ending.value}: {end.message}{where}", _TONES[end.ending]),
         }
     )
 

@@ -309,7 +309,7 @@ class AlarmEvaluator:
         async def attempt(name: str) -> None:
             results[name] = SendResult("unknown", "the attempt was interrupted")
             result = results[name] = await self._channels.send(name, batches[name])
-            if result.verdict != "sent":
+            if result.outcome != "sent":
                 log.warning("a message to %r failed: %s", name, result.error)
 
         async with TaskGroup() as tasks:
@@ -334,7 +334,7 @@ class AlarmEvaluator:
         for name, receiver in self._known.receivers.items():
             if TYPES[receiver.type].is_refreshed and (events := outbox.still_open(ledger, name)):
                 result = await self._channels.send(name, events)
-                if result.verdict != "sent":
+                if result.outcome != "sent":
                     problems.append(AlarmSentence.CANNOT_REPEAT(name, result.error))
         self._refresh_problems = problems
 

@@ -63,8 +63,8 @@ class CollectorAlarms:
 
     async def test_json(self, receiver: bytes) -> bytes:
         """Send a test message to a receiver at a node's request; return the result as JSON."""
-        verdict, error, _ = await self._sender.send_test(receiver.decode(errors="replace"))
-        status = "failed" if verdict == "retry" else verdict
+        outcome, error, _ = await self._sender.send_test(receiver.decode(errors="replace"))
+        status = "failed" if outcome == "retry" else outcome
         result = ReceiverTest(collector=self._membership.own.id, status=status, error=error)
         return result.model_dump_json().encode()
 

@@ -48,7 +48,7 @@ class EndSeen(NamedTuple):
     `offset` is where the readable part of `segment` ends.
     """
 
-    verdict: LogEnding
+    ending: LogEnding
     segment: str
     offset: int
     message: str
@@ -76,7 +76,7 @@ def inspect_wal(disk: Disk) -> Iterator[SegmentSeen | RecordSeen | EndSeen]:
                 offset = record.lsn - file.header.base_lsn + SEGMENT_HEADER_BYTES
                 yield RecordSeen(file.name, offset, record)
         end = _classify_end(reader, file, proven_lsn)
-        if end.verdict is LogEnding.CORRUPT:
+        if end.ending is LogEnding.CORRUPT:
             break
     yield end
 

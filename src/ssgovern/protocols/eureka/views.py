@@ -19,7 +19,7 @@ from ssgovern.wire.pb import model_pb2
 
 _RESPONSE_BYTES_MAX = 64 << 20
 """When a namespace's cached responses exceed this size, they are dropped."""
-_VERDICTS_MAX = 500_000
+_READABLE_PAIRS_MAX = 500_000
 """When a namespace remembers this many pairs of a service and a set of rights, it forgets them."""
 
 ResponseKey = tuple[Reach | None, bool, Format, bool]
@@ -36,7 +36,7 @@ class NamespaceView:
         self._wall_ms = wall_ms
         self.responses: dict[ResponseKey, tuple[int, Response]] = {}
         """The cached responses, each with the version of the data from which it was built."""
-        self._verdicts: dict[Reach, dict[str, bool]] = {}
+        self._readable: dict[Reach, dict[str, bool]] = {}
         """For each set of rights, whether it covers a service."""
         for service in followed.copies():
             for instance in service.messages():
@@ -60,12 +60,12 @@ class NamespaceView:
         listed = list(instances)
         if reach is None:
             return listed
-        if sum(map(len, self._verdicts.values())) > _VERDICTS_MAX:
-            self._verdicts.clear()
-        verdicts, namespace = self._verdicts.setdefault(reach, {}), self.followed.target.namespace
-        for service in {each.service for each in listed}.difference(verdicts):
-            verdicts[service] = reach.matches(ServiceKey(namespace, DEFAULT_GROUP, service))
-        return [each for each in listed if verdicts[each.service]]
+        if sum(map(len, self._readable.values())) > _READABLE_PAIRS_MAX:
+            self._readable.clear()
+        readable, namespace = self._readable.setdefault(reach, {}), self.followed.target.namespace
+        for service in {each.service for each in listed}.difference(readable):
+            readable[service] = reach.matches(ServiceKey(namespace, DEFAULT_GROUP, service))
+        return [each for each in listed if readable[each.service]]
 
     def close(self) -> None:
         """Stop following the namespace."""

@@ -41,7 +41,7 @@ from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan, draw_cluste
 from ssgovern.sim.cluster.taps import ClusterTaps
 from ssgovern.sim.judges.convergence import check_converged
 from ssgovern.sim.judges.histories import Histories, describe
-from ssgovern.sim.judges.linearizability import Verdict
+from ssgovern.sim.judges.linearizability import Conclusion
 from ssgovern.sim.plans import ClientPlan, with_knobs
 from ssgovern.sim.result import Result, capture_logs, trace_lines
 from ssgovern.sim.taps import Taps
@@ -460,7 +460,7 @@ class ClusterRun:
 
     def _check_histories(self) -> None:
         for key, judgement in self._histories.judge().items():
-            if judgement.verdict is Verdict.UNDECIDED:
+            if judgement.conclusion is Conclusion.UNDECIDED:
                 self.checker.counts["history undecided"] += 1
             problem = describe(key, judgement)
             if problem:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern.model import ServiceKey
-from ssgovern.sim.judges.linearizability import Judgement, TimedOperation, Verdict, judge
+from ssgovern.sim.judges.linearizability import Conclusion, Judgement, TimedOperation, judge
 
 Table = tuple[tuple[str, float], ...]
 """Sorted (instance id, number) pairs: the model's state and the result of a read."""
@@ -113,7 +113,7 @@ def apply(state: Table, request: RecordedRequest, answer: Answer | None) -> Tabl
 
 def describe(key: ServiceKey, judgement: Judgement) -> str:
     """Describe where a history stops being linearizable, or return "" if no violation was found."""
-    if judgement.verdict is not Verdict.IMPOSSIBLE:
+    if judgement.conclusion is not Conclusion.IMPOSSIBLE:
         return ""
     stuck = "; ".join(judgement.stuck[:6])
     return (

@@ -7,7 +7,7 @@ function.
 An operation without an answer may have taken effect at any time after it began, or never. An
 operation that is known to have had no effect must not be in the history at all.
 
-Invariant: a verdict other than UNDECIDED is exact; UNDECIDED means that the search was cut off.
+Invariant: a conclusion other than UNDECIDED is exact; UNDECIDED means that the search was cut off.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ RequestT = TypeVar("RequestT")
 AnswerT = TypeVar("AnswerT")
 
 STEPS_MAX: Final = 300_000
-"""Search steps before the verdict is UNDECIDED."""
+"""Search steps before the conclusion is UNDECIDED."""
 
 
-class Verdict(Enum):
+class Conclusion(Enum):
     LINEARIZABLE = "linearizable"
     IMPOSSIBLE = "impossible"
     UNDECIDED = "undecided"
@@ -56,7 +56,7 @@ client received none, it must return a state.
 
 
 class Judgement(NamedTuple):
-    verdict: Verdict
+    conclusion: Conclusion
     placed: int
     """Number of answered operations in the longest valid order found."""
     stuck: tuple[str, ...]
@@ -98,11 +98,11 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
         self._stuck: tuple[str, ...] = ()
 
     def run(self, initial: StateT) -> Judgement:
-        verdict = self._verdict(initial)
-        stuck = () if verdict is Verdict.LINEARIZABLE else self._stuck
-        return Judgement(verdict, max(self._best, 0), stuck)
+        conclusion = self._conclusion(initial)
+        stuck = () if conclusion is Conclusion.LINEARIZABLE else self._stuck
+        return Judgement(conclusion, max(self._best, 0), stuck)
 
-    def _verdict(self, initial: StateT) -> Verdict:
+    def _conclusion(self, initial: StateT) -> Conclusion:
         answered = self._answered
         seen: dict[tuple[int, StateT], None] = {}
         # The stack of a depth-first search, so the last item pushed is tried first.
@@ -114,10 +114,10 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
             seen[placed, state] = None
             if placed & answered == answered:
                 self._best = answered.bit_count()
-                return Verdict.LINEARIZABLE
+                return Conclusion.LINEARIZABLE
             self._steps_left -= 1
             if self._steps_left < 0:
-                return Verdict.UNDECIDED
+                return Conclusion.UNDECIDED
             candidates = self._candidates(placed)
             self._note(placed, candidates)
             for index in candidates:
@@ -127,7 +127,7 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
                     # Skip an impossible answer, or an unanswered operation that has no effect.
                     continue
                 waiting.append((placed | 1 << index, after))
-        return Verdict.IMPOSSIBLE
+        return Conclusion.IMPOSSIBLE
 
     def _candidates(self, placed: int) -> list[int]:
         """Return the operations that may come next without violating real-time order.

@@ -191,7 +191,7 @@ class AlarmWorld:
     async def send(self, name: str, events: Sequence[Sendable]) -> SendResult:
         await self.fault("before send")
         result = self.results.pop(0) if self.results else SendResult("sent")
-        if result.verdict in ("sent", "unknown"):
+        if result.outcome in ("sent", "unknown"):
             self.received += [each.model_copy() for each in events if isinstance(each, AlarmEvent)]
             self.noticed += [each.id for each in events if isinstance(each, QueuedNotice)]
         await self.fault("after send")

@@ -48,7 +48,7 @@ def test_segments_and_records_are_listed_in_order() -> None:
         ("mark", 0, 0),
     ]
     assert records[0].offset == SEGMENT_HEADER_BYTES
-    assert end_of(image).verdict is LogEnding.CLEAN
+    assert end_of(image).ending is LogEnding.CLEAN
 
 
 def test_an_empty_directory_has_no_log() -> None:
@@ -57,24 +57,24 @@ def test_an_empty_directory_has_no_log() -> None:
 
 
 @pytest.mark.parametrize("segment", [0, 1])
-def test_the_verdict_is_that_of_recovery(segment: int) -> None:
+def test_the_ending_is_that_of_recovery(segment: int) -> None:
     """For damage at any byte, inspection reports corrupt exactly when recovery fails."""
     pristine = DiskImage()
     log_of(pristine)
     name = pristine.names()[segment]
-    verdicts: list[LogEnding] = []
+    endings: list[LogEnding] = []
     for offset in range(pristine.size(name)):
         image = DiskImage()
         for each in pristine.names():
             image.append(each, [pristine.read(each)])
         image.flip_bit(name, offset, 3)
         end = end_of(image)
-        verdicts.append(end.verdict)
-        if end.verdict is LogEnding.CORRUPT:
+        endings.append(end.ending)
+        if end.ending is LogEnding.CORRUPT:
             with pytest.raises(CorruptionError) as caught:
                 recover(image)
             assert (caught.value.segment, caught.value.offset) == (end.segment, end.offset)
         else:
             recover(image)
-    assert LogEnding.CORRUPT in verdicts
-    assert (LogEnding.TORN in verdicts) == (segment == 1)
+    assert LogEnding.CORRUPT in endings
+    assert (LogEnding.TORN in endings) == (segment == 1)

@@ -47,8 +47,8 @@ def _mistakes(text: str, list_key: str, member_keys: str) -> Iterator[str]:
     try:
         rule = plain_value(text, "yaml")
     except InvalidArgumentError as error:
-        verdict = "Dubbo cannot read this rule" if is_syntax_error(error) else "it was not checked"
-        yield f"{verdict}: {error.message}"
+        problem = "Dubbo cannot read this rule" if is_syntax_error(error) else "it was not checked"
+        yield f"{problem}: {error.message}"
         return
     if isinstance(rule, list) and list_key == "configs":
         return  # The older form of an override rule is a list of URLs.

@@ -294,8 +294,8 @@ class AlarmOperations:
                     "no telemetry collector is running, and this node has no"
                     " telemetry.receivers_file"
                 )
-            verdict, error, _ = await self._service.sender.send_test(receiver)
-            status = "failed" if verdict == "retry" else verdict
+            outcome, error, _ = await self._service.sender.send_test(receiver)
+            status = "failed" if outcome == "retry" else outcome
             sender = f"node {self._service.node_id}"
             return bodies.ReceiverTest(collector=sender, status=status, error=error)
         collector = min(found, key=lambda each: each.id != evaluator)

@@ -57,7 +57,7 @@ _NAMESPACES_MAX = 32
 _SERVICES_MAX, _EDGES_MAX = 5_000, 500
 """The most services from an older collector, and the most edges that explain slow services."""
 _CHANGES_RANGE = "6h"
-_VERDICT_LEAD_S = 1.0
+_TROUBLES_LEAD_S = 1.0
 _REFUSED_SHARE, _REFUSED_CALLS_MIN = 0.1, 20
 """The bounds of the alarm `refused` that the manual recommends."""
 
@@ -235,9 +235,9 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
         firing = tasks.create_task(_firing(site, call))
         doubting = tasks.create_task(_are_alarms_partial(site, call))
         judging = tasks.create_task(_asked(site, call, namespaces, _troubles))
-        # Changes and charts come second, so that they do not delay the verdict on a busy collector.
+        # Changes and charts come second, or a busy collector would report the troubles late.
         with suppress(TimeoutError):
-            await asyncio.wait_for(asyncio.shield(judging), _VERDICT_LEAD_S)
+            await asyncio.wait_for(asyncio.shield(judging), _TROUBLES_LEAD_S)
         listing = tasks.create_task(_asked(site, call, namespaces, _changes))
         troubles = await judging
         traffic = (

@@ -84,7 +84,7 @@ class RuleFeed:
         self.has_arrived = asyncio.Event()
         """Set once `rules` holds what a node or the disk supplied, not a stand-in for it."""
         self._features = " ".join(REPORTED_BY_SDK if features is None else features)
-        self._verdict: str | None = ""
+        self._rejection: str | None = ""
         """None between `defer` and `confirm`, and then the rejection."""
         self._confirmed: Mapping[str, ConfigVersion] = {}
         self._blamed: dict[str, int] = {}
@@ -132,7 +132,7 @@ class RuleFeed:
 
     def defer(self) -> None:
         """Acknowledge nothing until `confirm`. For an `on_rules` that applies the rules later."""
-        self._verdict = None
+        self._rejection = None
 
     def confirm(self, rejection: str = "", *, blames_new: bool = True) -> None:
         """Acknowledge the versions in `rules`, or reject those that are new since the last call.
@@ -145,7 +145,7 @@ class RuleFeed:
             for name, version in self.versions.items():
                 if (before := self._confirmed.get(name)) is not version:
                     self._blamed.setdefault(name, 0 if before is None else before.version)
-        self._verdict, self._confirmed = rejection, self.versions
+        self._rejection, self._confirmed = rejection, self.versions
         for follower in self._followers.values():
             follower.report(view.key.service for view in follower.views)
 
@@ -210,10 +210,10 @@ class RuleFeed:
             follower.close()
 
     def _usage_of(self, name: str) -> Usage | None:
-        if self.has_unapplied or not self.is_started or self._verdict is None:
+        if self.has_unapplied or not self.is_started or self._rejection is None:
             return None
         if name in self._blamed:
-            return Usage(self._blamed[name], self._verdict)
+            return Usage(self._blamed[name], self._rejection)
         version, read = self.versions.get(name), self._read.get(name)
         if read is not None and read.skipped:
             return Usage(0, f"skipped {read.skipped[0]}")

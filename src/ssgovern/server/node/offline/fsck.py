@@ -253,7 +253,7 @@ def _describe_log(wal: Disk, left: Salvage) -> str:
     for item in inspect_wal(wal):
         if isinstance(item, EndSeen):
             end = item
-    torn = f", {end.message} (never acknowledged)" if end.verdict is LogEnding.TORN else ""
+    torn = f", {end.message} (never acknowledged)" if end.ending is LogEnding.TORN else ""
     return f"{len(left.segments)} segments, all readable{torn}"
 
 

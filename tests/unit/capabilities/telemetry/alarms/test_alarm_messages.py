@@ -124,7 +124,7 @@ def test_each_type_has_its_format_and_signature(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("type_", "status", "body", "verdict"),
+    ("type_", "status", "body", "outcome"),
     [
         ("dingtalk", 200, '{"errcode": 310000, "errmsg": "sign not match"}', "failed"),
         ("dingtalk", 200, '{"errcode": 410100}', "retry"),
@@ -146,13 +146,13 @@ def test_each_type_has_its_format_and_signature(tmp_path: Path) -> None:
     ],
 )
 def test_answers_are_judged(
-    tmp_path: Path, type_: str, status: int, body: str, verdict: str
+    tmp_path: Path, type_: str, status: int, body: str, outcome: str
 ) -> None:
     """Only a message that cannot have arrived is retried, and no error shows the URL's key."""
     with receiving() as mock:
         mock.answers = [(status, body)]
         result = send(tmp_path, {"type": type_, "url": f"http://{mock.address}/very-secret-key"})
-    assert (result.verdict, len(mock.posts)) == (verdict, 1)
+    assert (result.outcome, len(mock.posts)) == (outcome, 1)
     assert result.error
     assert "very-secret" not in result.error
 
@@ -217,8 +217,8 @@ def test_a_webhook_gets_notices_apart_from_events() -> None:
 def test_a_receiver_that_is_down_is_retried(tmp_path: Path) -> None:
     """A refused connection cannot have delivered anything."""
     address = f"127.0.0.1:{free_port()}"
-    assert send(tmp_path, {"type": "wecom", "url": f"https://{address}"}).verdict == "retry"
-    assert send(tmp_path, {**MAIL, "url": f"smtp://{address}"}).verdict == "retry"
+    assert send(tmp_path, {"type": "wecom", "url": f"https://{address}"}).outcome == "retry"
+    assert send(tmp_path, {**MAIL, "url": f"smtp://{address}"}).outcome == "retry"
 
 
 def test_https_is_verified(tmp_path: Path) -> None:
@@ -246,8 +246,8 @@ def test_mail_is_encrypted_verified_and_judged(tmp_path: Path) -> None:
         keys = {**MAIL, "url": f"smtp+starttls://{mock.address}", "user": "u", "password": "p w"}
         assert "certificate" in send(tmp_path, keys).error
         mock.answers = [(250, "ok"), (451, "later"), (554, "spam"), (0, "")]
-        verdicts = [send(tmp_path, {**keys, "ca_file": str(papers.ca)}).verdict for _ in range(4)]
-    assert verdicts == ["sent", "retry", "failed", "unknown"]
+        outcomes = [send(tmp_path, {**keys, "ca_file": str(papers.ca)}).outcome for _ in range(4)]
+    assert outcomes == ["sent", "retry", "failed", "unknown"]
     assert mock.logins == [(b"\0u\0p w", True)] * 4
     mail: Any = email.message_from_bytes(mock.mails[0], policy=email.policy.default)
     assert (mail["to"], mail["bcc"]) == (MAIL["to"], None)
@@ -318,7 +318,7 @@ def test_no_input_breaks_a_parser_or_a_mail(table: dict[str, str], raw: bytes, t
     with pytest.raises(InvalidArgumentError):
         decode(AlarmLedger, raw)
     receiver = AlarmReceiver(type="feishu", url="", sender="a@b", to=("c@d",))
-    assert receiver_types.result_of(receiver, 200, raw).verdict == "failed"
+    assert receiver_types.result_of(receiver, 200, raw).outcome == "failed"
     event = EVENT.model_copy(update={"name": f"=?utf-8?q?=0ABcc:_x?={text}"})
     assert (
         email.message_from_bytes(messages.mail_for(MessageDraft(receiver, [event], NOW_MS)))["bcc"]
@@ -333,7 +333,7 @@ def test_slack_gets_plain_text_and_is_asked_again_when_busy(tmp_path: Path) -> N
         keys = {"type": "slack", "url": f"http://{hook.address}/services/T0/B0/x"}
         event = EVENT.model_copy(update={"hint": "<!channel> R&D"})
         results = [send(tmp_path, keys, [event]) for _ in range(3)]
-    assert [each.verdict for each in results] == ["sent", "retry", "failed"]
+    assert [each.outcome for each in results] == ["sent", "retry", "failed"]
     document = hook.posts[0].document
     assert document["mrkdwn"] is False
     assert document["text"].endswith("\N{FULLWIDTH LESS-THAN SIGN}!channel&gt; R&amp;D")
@@ -355,7 +355,7 @@ def test_mail_is_sent_under_the_full_host_name(
     monkeypatch.setattr(socket, "getfqdn", lambda: full)
     monkeypatch.setattr(socket, "gethostbyname", lambda _: "10.0.0.1")
     with receiving(MailHandler) as server:
-        assert send(tmp_path, {**MAIL, "url": f"smtp://{server.address}"}).verdict == "sent"
+        assert send(tmp_path, {**MAIL, "url": f"smtp://{server.address}"}).outcome == "sent"
     assert server.greetings == [greeting]
 
 

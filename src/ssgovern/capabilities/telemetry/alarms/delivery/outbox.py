@@ -31,10 +31,10 @@ _WAIT_S_MAX = 3_600
 class SendResult(NamedTuple):
     """The result of one attempt to send a message.
 
-    The verdicts `retry` and `failed` both mean that the message certainly did not arrive.
+    The outcomes `retry` and `failed` both mean that the message certainly did not arrive.
     """
 
-    verdict: Literal["sent", "retry", "failed", "unknown"]
+    outcome: Literal["sent", "retry", "failed", "unknown"]
     error: str = ""
     wait_s: float = 0.0
     """How long the receiver has asked to wait."""
@@ -122,15 +122,15 @@ def settle(
     for _, message in _with_notices(ledger):
         if message.status != "sending":
             continue
-        verdict, message.error, wait_s = results.get(message.receiver, _ORPHANED)
-        if verdict == "retry" or (verdict == "unknown" and message.receiver in repeatable):
+        outcome, message.error, wait_s = results.get(message.receiver, _ORPHANED)
+        if outcome == "retry" or (outcome == "unknown" and message.receiver in repeatable):
             pause_ms = min(_PAUSE_MS_MAX, _PAUSE_MS_MIN << message.attempts - 1)
             pause_ms = max(pause_ms, round(1000 * min(wait_s, _WAIT_S_MAX)))
             has_tries = message.attempts < limits.ALARMS_ATTEMPTS_MAX
             message.status = "waiting" if has_tries else "failed"
             message.next_ms = now_ms + pause_ms if has_tries else 0
         else:
-            message.status, message.next_ms = verdict, 0
+            message.status, message.next_ms = outcome, 0
 
 
 def still_open(ledger: AlarmLedger, receiver: str) -> list[AlarmEvent]:

@@ -122,8 +122,8 @@ class FindingAnnouncer:
             return
         result = await self.sender.send(name, notices)
         self._note(name, result)
-        if result.verdict == "sent" or (
-            result.verdict == "unknown" and not receiver.repeat_if_unsure
+        if result.outcome == "sent" or (
+            result.outcome == "unknown" and not receiver.repeat_if_unsure
         ):
             self._watch.on_sent(name, notices)
             self._pauses_s.pop(name, None)
@@ -167,7 +167,7 @@ class FindingAnnouncer:
         return self._next_s.get(name, 0.0) <= _now_s()
 
     def _note(self, name: str, result: SendResult) -> None:
-        if result.verdict == "sent":
+        if result.outcome == "sent":
             self._failures.pop(name, None)
         elif self._failures.get(name) != result.error:
             self._failures[name] = result.error
