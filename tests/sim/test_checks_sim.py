@@ -119,7 +119,9 @@ def violations(seed: int) -> list[str]:
         silent = rng.sample(SERVICES, 5)
         story.reported -= set(silent)
         killed.kill(power=rng.random() < 0.5)
-        if not story.becomes(dict.fromkeys(silent, False), 15.0 + limits.CHECK_TAKEOVER_MS / 1000):
+        if not story.becomes(
+            dict.fromkeys(silent, False), 15.0 + limits.CHECK_FAILOVER_GRACE_MS / 1000
+        ):
             return [*story.harmed, "a silent check stayed passing"]
         killed.start()
         story.reported.update(silent)

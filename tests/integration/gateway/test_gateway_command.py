@@ -253,7 +253,7 @@ def test_an_upgrade_refuses_no_connection_and_a_log_rotates(site: Site, stack: E
 
     rotated = log.rename(log.with_suffix(".1"))
     gateway.send_signal(signal.SIGHUP)
-    # The first time was the takeover's, for a SIGHUP that came between the two programs.
+    # The first time was the adoption's, for a SIGHUP that came between the two programs.
     connects_until("reopens the access log", 2)
     wait_until(
         lambda: get(port, "/after")[0] == 200 and log.exists() and "/after" in log.read_text()

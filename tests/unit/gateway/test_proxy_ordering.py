@@ -109,7 +109,7 @@ def test_one_faulty_resource_does_not_block_those_sent_with_it() -> None:
     assert client.order.is_settled
 
 
-def test_an_envoy_that_is_taken_over_keeps_its_clusters_until_its_routes_are_new() -> None:
+def test_an_adopted_envoy_keeps_its_clusters_until_its_routes_are_new() -> None:
     """It asks for everything at once, and its routes name clusters that no longer exist."""
     client = Client()
     client.order.inherit({"old": EncodedResource(b"")})

@@ -11,7 +11,7 @@ CHECK_OUTPUT_BURST = 5
 
 After that, one is stored per `CHECK_OUTPUT_EVERY_MS`.
 """
-CHECK_TAKEOVER_MS = 35_000
+CHECK_FAILOVER_GRACE_MS = 35_000
 """A new primary waits at least this long before it lets a TTL check expire, because clients need
 time to find the new primary and report to it.
 """

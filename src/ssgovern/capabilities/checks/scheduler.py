@@ -182,7 +182,7 @@ class CheckScheduler:
     def _first_wait_ms(self, check: model_pb2.Check, inherited: bool) -> float:
         interval_ms = check.interval_ms
         if check.kind == model_pb2.CHECK_KIND_TTL:
-            grace_ms = limits.CHECK_TAKEOVER_MS if inherited else 0
+            grace_ms = limits.CHECK_FAILOVER_GRACE_MS if inherited else 0
             return max(interval_ms, grace_ms) + limits.CHECK_TTL_SLACK_MS
         # Every probe sets an output, so a check that is critical and has no output was never
         # probed.
@@ -288,8 +288,7 @@ class CheckScheduler:
         """
         timed = self._shards.get(shard_of(*place[0]), {}).get(place, {}).get(check.id)
         if timed is None:
-            # This node has not finished taking over the shard. The timer will be started by the
-            # takeover.
+            # This node has only just become the shard's primary, and has yet to start its timers.
             return result.state != check.state
         self._set_due(timed, now_ms + check.interval_ms + limits.CHECK_TTL_SLACK_MS)
         return _is_worth_logging(timed, result, now_ms)

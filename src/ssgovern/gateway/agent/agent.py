@@ -108,7 +108,7 @@ class Agent:
         raise self._failure
 
     async def start_envoy(self, envoy: EnvoySupervisor, ports: Iterable[tuple[str, int]]) -> None:
-        """Start or take over Envoy, which is to listen at `ports`. Raises ConfigError."""
+        """Start or adopt Envoy, which is to listen at `ports`. Raises ConfigError."""
         await envoy.stop_if_drained()
         if envoy.pid is None:
             for host, port in ports:
@@ -137,7 +137,7 @@ class Agent:
             server,
             layout,
             limits,
-            is_taken_over=lambda: envoy is not None and envoy.is_taken_over,
+            is_adopted=lambda: envoy is not None and envoy.is_adopted,
         )
         if proxy.kind == "grpc":
             server.on_wanted = lambda name: _follow_if_valid(steering, self.context, name)

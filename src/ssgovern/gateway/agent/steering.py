@@ -4,7 +4,7 @@ A `Layout` supplies what differs between the gateway, a sidecar and gRPC. Invari
 - A change of instances that changes no route costs only the work for that service.
 - The proxy's own new rules take effect when the services that they name are known. Only after
   `PATIENCE_S` without progress do they take effect regardless, and never as the first
-  configuration of an Envoy that was taken over.
+  configuration of an Envoy that was adopted.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Steering:
         layout: Layout,
         limits: SharedLimitService,
         *,
-        is_taken_over: Callable[[], bool] = lambda: False,
+        is_adopted: Callable[[], bool] = lambda: False,
     ) -> None:
         self.compiler = compiler
         self.rules = NO_RULES
@@ -95,7 +95,7 @@ class Steering:
         self._server = server
         self._layout = layout
         self._limits = limits
-        self._is_taken_over = is_taken_over
+        self._is_adopted = is_adopted
         self._tasks = TaskGroup()
         self._followed: dict[str, _Followed] = {}
         self._own: _Followed | None = None
@@ -290,7 +290,7 @@ class Steering:
 
     def _keeps_its_own(self) -> bool:
         """Whether Envoy has an earlier agent's configuration, which may know more than we do."""
-        return not self._server.generation and self._is_taken_over()
+        return not self._server.generation and self._is_adopted()
 
     def _may_begin(self, own: _Followed) -> bool:
         if own.state is not None:

@@ -35,7 +35,7 @@ class OperatorSignals:
 
     async def reopen_logs(self, envoy: EnvoySupervisor) -> None:
         """Make Envoy reopen its access log after each SIGHUP, until cancelled."""
-        if envoy.is_taken_over:
+        if envoy.is_adopted:
             # A SIGHUP may have come while no agent listened.
             self._events[signal.SIGHUP].set()
         while True:

@@ -103,7 +103,7 @@ def _prepared(
     free: list[AgentDirectory], known: list[AgentDirectory], announce: Callable[[str], object]
 ) -> AgentDirectory:
     """Choose a directory, and give it the latest gateway's caches for a start without nodes."""
-    # An Envoy without an agent is either taken over or ended, and one that serves comes first.
+    # An Envoy without an agent is either adopted or ended, and one that serves comes first.
     orphans = [each for each in free if _is_locked(each.envoy_lock)]
     chosen = (*sorted(orphans, key=lambda each: not each.bootstrap.exists()), *free)[0]
     used = (each for each in known if each.agent_lock.exists())

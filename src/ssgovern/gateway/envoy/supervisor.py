@@ -31,7 +31,7 @@ _EXIT_S = 5.0
 
 
 class EnvoySupervisor:
-    """Starts or takes over Envoy, restarts it, and ends it."""
+    """Starts or adopts Envoy, restarts it, and ends it."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class EnvoySupervisor:
         log_level: str = "error",
     ) -> None:
         """`concurrency` is the number of Envoy's workers; by default one for each core."""
-        self.is_taken_over = False
+        self.is_adopted = False
         """Whether the running Envoy was started by an earlier agent."""
         self._binary = binary
         self._directory = directory
@@ -77,9 +77,9 @@ class EnvoySupervisor:
             await self.stop()
 
     def start(self) -> None:
-        """Take over the directory's Envoy, or start one. Raises ConfigError."""
+        """Adopt the directory's Envoy, or start one. Raises ConfigError."""
         pid = self._adopted = self.pid
-        self.is_taken_over = pid is not None
+        self.is_adopted = pid is not None
         if pid is not None:
             self._announce(f"took over the running Envoy, process {pid}")
             return
@@ -109,7 +109,7 @@ class EnvoySupervisor:
     async def keep_running(self) -> None:
         """Restart Envoy whenever it ends. Raises ConfigError if the first never came up."""
         loop, pause_s = asyncio.get_running_loop(), 0.0
-        has_answered = self.is_taken_over
+        has_answered = self.is_adopted
         while True:
             started_s = loop.time()
             while not has_answered and self.pid is not None:
@@ -190,7 +190,7 @@ class EnvoySupervisor:
         return None
 
     async def _ended(self) -> None:
-        # An Envoy that was taken over is not our child, so there is nothing to wait on.
+        # An Envoy that was adopted is not our child, so there is nothing to wait on.
         while self.pid is not None or (self._child is not None and self._child.poll() is None):
             await asyncio.sleep(_POLL_S)
         # After an upgrade in place it is our child after all, and would remain as a zombie.

@@ -166,9 +166,9 @@ class ProxyReporter:
         return {}
 
     async def begin(self, envoy: EnvoySupervisor) -> None:
-        """Note what an Envoy that was taken over has counted already."""
+        """Note what an Envoy that was adopted has counted already."""
         self._counts.pid = envoy.pid
-        if envoy.is_taken_over:
+        if envoy.is_adopted:
             try:
                 await asyncio.to_thread(self._counts.skip_earlier)  # noqa: TID251
             except httpx.HTTPError as error:

@@ -204,7 +204,7 @@ class AdsServer:
 
     def _record_clusters(self, clusters: Mapping[str, EncodedResource]) -> None:
         staged = self._record.with_suffix(".staged")
-        # On a full disk, only a later takeover loses its protection; the push must go out.
+        # On a full disk, only a later adoption loses its protection; the push must go out.
         with suppress(OSError):
             staged.write_text(
                 json.dumps({name: each.value.hex() for name, each in clusters.items()})

@@ -140,7 +140,7 @@ def test_a_persistent_instance_that_keeps_failing_is_removed_after_its_own_time(
 
 
 def test_a_restarted_node_waits_for_clients_to_find_it() -> None:
-    """After a restart, a passing TTL check stays passing for the takeover time, and no longer."""
+    """After a restart, a passing TTL check stays passing for the grace time, and no longer."""
 
     async def first(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
@@ -150,7 +150,7 @@ def test_a_restarted_node_waits_for_clients_to_find_it() -> None:
     async def second(runtime: SimRuntime) -> None:
         async with serving(config_of("/data"), runtime) as stage:
             registrar = Registrar(stage.node.cluster_client)
-            await asyncio.sleep(check_limits.CHECK_TAKEOVER_MS / 1000.0)
+            await asyncio.sleep(check_limits.CHECK_FAILOVER_GRACE_MS / 1000.0)
             assert not (await stored(registrar)).unhealthy
             await asyncio.sleep(2.0)
             assert (await stored(registrar)).unhealthy

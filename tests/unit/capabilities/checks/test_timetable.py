@@ -80,7 +80,7 @@ def test_an_inherited_check_without_a_result_is_probed_at_once() -> None:
     assert table.waiting == 1
 
 
-def test_a_report_ends_the_takeover_time_and_an_expiry_is_repeated() -> None:
+def test_a_report_ends_the_grace_time_and_an_expiry_is_repeated() -> None:
     """After a report the check's own TTL applies; its expiry recurs until it is committed."""
     table, ttl = timetable(), check("TTL")
     table.follow(PLACE, [ttl], 0, inherited=True)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from ssgovern.capabilities.rules.checking.collisions import takeover
+from ssgovern.capabilities.rules.checking.collisions import first_collision
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.model import ServiceKey
@@ -67,7 +67,7 @@ FIRST = "order: -1"
 )
 def test_an_entry_that_comes_first_takes_requests(theirs: str, ours: str) -> None:
     """Hosts, wildcards and `order` all count, and so do the paths that may overlap."""
-    assert takeover(part("shop", ours), part("pay", theirs), [])
+    assert first_collision(part("shop", ours), part("pay", theirs), [])
 
 
 @pytest.mark.parametrize(
@@ -92,12 +92,12 @@ def test_an_entry_that_comes_first_takes_requests(theirs: str, ours: str) -> Non
 )
 def test_teams_share_hosts_and_paths(theirs: str, ours: str) -> None:
     """A later entry takes nothing, and a catch-all without hosts holds nothing."""
-    assert takeover(part("shop", ours), part("pay", theirs), []) is None
+    assert first_collision(part("shop", ours), part("pay", theirs), []) is None
 
 
 def test_the_name_of_a_part_decides_between_equal_entries() -> None:
     """An earlier name is a way to come first."""
-    assert takeover(part("cart", "a.test | /*"), part("pay", "a.test | /*"), [])
+    assert first_collision(part("cart", "a.test | /*"), part("pay", "a.test | /*"), [])
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_the_name_of_a_part_decides_between_equal_entries() -> None:
 )
 def test_a_document_keeps_what_it_takes_already(stored: str, ours: str, is_allowed: bool) -> None:
     """It can narrow an entry that an admin or an older node has accepted, but not widen it."""
-    found = takeover(part("shop", ours), part("pay", "a.test | /*"), [part("shop", stored)])
+    found = first_collision(part("shop", ours), part("pay", "a.test | /*"), [part("shop", stored)])
     assert (found is None) is is_allowed
 
 
@@ -166,7 +166,7 @@ def test_no_accepted_entry_changes_who_serves_a_request(
 
     rival, new = document("pay", *theirs), document("shop", *ours)
     before = [] if stored is None else [document("shop", *stored)]
-    if takeover(new, rival, before) is None:
+    if first_collision(new, rival, before) is None:
         for host, path, method in product(("a.x", "b.x", "a.b.x"), _PATHS, ("GET", "PUT")):
             request = PlainRequest(path=path, method=method)
             if server([rival, *before], host, request) == "pay":

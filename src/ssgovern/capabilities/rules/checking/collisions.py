@@ -20,7 +20,7 @@ from ssgovern.sdk.rules.language.model import EntryRule, Match, RuleDocument
 _EVERY_PATH = ("*", "/*", "~.*", "~/.*")
 
 
-class Takeover(NamedTuple):
+class EntryCollision(NamedTuple):
     """An entry that is tried before another document's entry, for requests that may fit both."""
 
     entry: EntryRule
@@ -39,9 +39,9 @@ class _Paths(NamedTuple):
     excluded: Match | None
 
 
-def takeover(
+def first_collision(
     document: RuleDocument, rival: RuleDocument, stored: Sequence[RuleDocument]
-) -> Takeover | None:
+) -> EntryCollision | None:
     """Return the first entry of `document` that takes requests from an entry of `rival`.
 
     `stored` holds the versions of `document` that are in force. It may keep what these take.
@@ -81,7 +81,7 @@ def takeover(
             for entry in (each for each, ours in own if _may_share(ours, theirs)):
                 kept = (e for e in earlier if is_before(e, other, rank) and _includes(e, entry))
                 if is_before(entry, other, rank) and not any(kept):
-                    return Takeover(entry, host, theirs.pattern)
+                    return EntryCollision(entry, host, theirs.pattern)
     return None
 
 

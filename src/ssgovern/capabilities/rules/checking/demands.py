@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ssgovern.capabilities.rules.checking.collisions import takeover
+from ssgovern.capabilities.rules.checking.collisions import first_collision
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.sdk.rules.language.entries import ANY_HOST
 from ssgovern.sdk.rules.language.items import DocumentName
@@ -97,7 +97,7 @@ def _entrances(lane: LaneRule) -> Iterator[str]:
 
 def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[RuleDocument]) -> str:
     """Say what a document takes from another part of its gateway, or return ""."""
-    if found := takeover(document, rival, stored):
+    if found := first_collision(document, rival, stored):
         host = "any host" if found.host == ANY_HOST else found.host
         return (
             f"{found.entry.id} would take requests for {found.path} at {host} from {rival.title} "
