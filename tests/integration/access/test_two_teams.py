@@ -137,7 +137,7 @@ def denial(*words: str) -> Iterator[None]:
     assert all(each in raised.value.message for each in words), raised.value.message
 
 
-# --- the doors: each shows a team's own work, and what it cannot do to the other team ------------
+# --- the interfaces: each shows a team's own work, and what it cannot do to the other team -------
 
 
 def instances(team: Team, other: Team) -> None:
@@ -427,7 +427,7 @@ def test_each_team_does_its_own_work_and_cannot_touch_the_others() -> None:
     with ExitStack() as stack:
         company = Company(stack)
         shop, pay = company.teams.values()
-        for door in (*written, eureka, consul, nacos, zookeeper, transactions):
-            door(shop, pay)
-            door(pay, shop)
+        for interface in (*written, eureka, consul, nacos, zookeeper, transactions):
+            interface(shop, pay)
+            interface(pay, shop)
         assert not any("Traceback" in each.said() for each in company.nodes.values())

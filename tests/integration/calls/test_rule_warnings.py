@@ -144,7 +144,7 @@ def test_explain_knows_outside_hosts(rules_node: NodeProcess) -> None:
     assert (found["result"].endswith("is an outside host)"), done.stderr) == (True, "")
 
 
-def test_a_misspelt_forward_is_named_at_each_door(rules_node: NodeProcess) -> None:
+def test_a_misspelt_forward_is_named_by_each_interface(rules_node: NodeProcess) -> None:
     """Regression: the HTTP API published an entry for a service that does not exist in silence."""
     text = "{kind: entry, service: edge, rules: [{forward: stok}]}"
     url = f"http://127.0.0.1:{rules_node.arguments[1]}/api/v1/namespaces/default/rules/default"

@@ -197,20 +197,22 @@ async def check_driver(database: Any, library: str, node: str) -> None:
         def step(name: str) -> Any:
             return Step(_CLIENT, name, 1, "orders", "do").barrier(driver.db)
 
-        for door in (message, step):
+        for barrier_of in (message, step):
             if "AUTOCOMMIT" in library or library == "Django manual":
                 with pytest.raises(InvalidArgumentError, match="AUTOCOMMIT"):
-                    async with door(uuid4().hex):
+                    async with barrier_of(uuid4().hex):
                         pytest.fail("the block ran")
             else:
                 for idiom in ("plain", "nested", "nested failure", "savepoint", "commit", "DDL"):
                     try:
-                        await _check_idiom(driver, idiom, partial(door, uuid4().hex))
+                        await _check_idiom(driver, idiom, partial(barrier_of, uuid4().hex))
                     except BaseException as error:
-                        error.add_note(f"{database.kind}, {library}, {door.__name__}: {idiom}")
+                        error.add_note(
+                            f"{database.kind}, {library}, {barrier_of.__name__}: {idiom}"
+                        )
                         raise
             if "AUTOCOMMIT" not in library:
-                await _check_earlier_work(driver, partial(door, uuid4().hex))
+                await _check_earlier_work(driver, partial(barrier_of, uuid4().hex))
 
 
 @pytest.fixture(scope="module")

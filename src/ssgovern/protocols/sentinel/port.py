@@ -42,15 +42,15 @@ async def run(node: RunContext[None, SentinelSettings]) -> AsyncIterator[None]:
     context.start(reader.run(), "reading")
     if settings.anonymous_roles:
         reader.warn("sentinel.anonymous_roles has no effect: sentinel.allowed_networks decides")
-    door = HeartbeatDoor(context, settings, reader)
+    heartbeats = HeartbeatHandler(context, settings, reader)
     # Sentinel's transports for Netty and Spring MVC send GET.
-    routes.add("GET POST", "/registry/machine", door.answer)
+    routes.add("GET POST", "/registry/machine", heartbeats.answer)
     dialect = Dialect(routes, body_bytes_max=lambda _method, _path: _BODY_BYTES_MAX)
     async with context.serving_http(settings.host, settings.port, dialect):
         yield
 
 
-class HeartbeatDoor:
+class HeartbeatHandler:
     """Admits heartbeats."""
 
     def __init__(

@@ -103,19 +103,19 @@ def test_a_restart_is_not_seen_but_what_changed_meanwhile_is() -> None:
 def test_a_subscription_survives_a_node_address_change() -> None:
     """A subscription at a node's new address survives the late failure of the old connection."""
     stage = Stage()
-    stage.world.process("door", stage.node.main).start()
+    stage.world.process("alias", stage.node.main).start()
 
     async def program(runtime: SimRuntime) -> None:
-        seeds = [ADDRESS, "door:7420"]
+        seeds = [ADDRESS, "alias:7420"]
         async with (
             ssgovern.connect(seeds, namespace="test", runtime=runtime) as registry,
             registry.subscribe("orders") as orders,
         ):
             used = registry.connection.address.partition(":")[0]
-            for way in ("node", "door"):
+            for way in ("node", "alias"):
                 stage.world.network.cut("program1", way)
             await asyncio.sleep(7.0)
-            stage.world.network.restore("program1", "door" if used == "node" else "node")
+            stage.world.network.restore("program1", "alias" if used == "node" else "node")
             await until(lambda: registry.connection.connected)
             await asyncio.sleep(10.0)
             assert orders.is_current

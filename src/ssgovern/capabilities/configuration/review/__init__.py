@@ -1,1 +1,1 @@
-"""The warnings about a change, which a node computes in the same way for every door (ADR 84)."""
+"""The warnings about a change, which a node computes alike for every interface (ADR 84)."""

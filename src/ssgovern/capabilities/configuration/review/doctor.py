@@ -1,4 +1,4 @@
-"""`doctor`'s review of the stored items, for the doors that cannot show a warning."""
+"""`doctor`'s review of the stored items, for the interfaces that cannot show a warning."""
 
 from __future__ import annotations
 

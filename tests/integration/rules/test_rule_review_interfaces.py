@@ -1,4 +1,4 @@
-"""Every warning's mistake gets the same answer at every door."""
+"""Every warning's mistake gets the same answer at every interface."""
 
 from __future__ import annotations
 
@@ -95,8 +95,8 @@ OF_RULES = {each for each in WANTED if each[0].startswith("@")}
 Warned = set[tuple[str, str]]
 
 
-class Doors:
-    """One node's doors to a namespace in which the mistakes are about to be made."""
+class Interfaces:
+    """One node's interfaces to a namespace in which the mistakes are about to be made."""
 
     def __init__(
         self, node: NodeProcess, ports: tuple[int, int], registry: Any, folder: Path
@@ -153,7 +153,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[NodeProcess
 
 
 @pytest.fixture
-def doors(node: tuple[NodeProcess, tuple[int, int]], tmp_path: Path) -> Iterator[Doors]:
+def interfaces(node: tuple[NodeProcess, tuple[int, int]], tmp_path: Path) -> Iterator[Interfaces]:
     with ssgovern.blocking.connect(
         node[0].address, namespace=tmp_path.name, timeout=60
     ) as registry:
@@ -163,114 +163,120 @@ def doors(node: tuple[NodeProcess, tuple[int, int]], tmp_path: Path) -> Iterator
         for each in MISTAKES.values():
             for text in each.texts[:-1]:
                 registry.configuration.publish(each.item(text), text)
-        with closing((made := Doors(*node, registry, tmp_path)).http):
+        with closing((made := Interfaces(*node, registry, tmp_path)).http):
             yield made
 
 
-def test_the_sdk(doors: Doors) -> None:
-    for ask in (doors.items.review, lambda *given: doors.items.publish(*given).warnings):
+def test_the_sdk(interfaces: Interfaces) -> None:
+    for ask in (interfaces.items.review, lambda *given: interfaces.items.publish(*given).warnings):
         warnings = [e for each in MISTAKES.values() for e in ask(each.item(), each.texts[-1])]
         assert {(each.item, each.code) for each in warnings} == WANTED
 
 
 @pytest.mark.parametrize("more", [(), ("--as-release", "one")])
 @pytest.mark.parametrize(("noun", "wanted"), [("rules", OF_RULES), ("config", WANTED)])
-def test_apply(doors: Doors, noun: str, wanted: Warned, more: tuple[str, ...]) -> None:
-    before = doors.items.items()
-    apply = partial(doors.run, noun, "apply", doors.files(only_rules=noun == "rules"), *more)
+def test_apply(interfaces: Interfaces, noun: str, wanted: Warned, more: tuple[str, ...]) -> None:
+    before = interfaces.items.items()
+    apply = partial(
+        interfaces.run, noun, "apply", interfaces.files(only_rules=noun == "rules"), *more
+    )
     assert in_json(apply("--dry-run")) == wanted
     assert "nothing was published" in apply("--strict", code=1)
-    assert doors.items.items() == before
+    assert interfaces.items.items() == before
     assert in_json(apply()) == wanted
     apply("--strict", *(f"--accept={code}" for _, code in wanted))
 
 
-def test_config_publish(doors: Doors) -> None:
-    folder = doors.files()
+def test_config_publish(interfaces: Interfaces) -> None:
+    folder = interfaces.files()
     commands = [
         ("config", "publish", folder / e.item(), "--as", e.item()) for e in MISTAKES.values()
     ]
-    assert "[dubbo-rule]" in doors.run(*commands[-1], "--strict", code=1)
-    assert ("shop.tag-router", "dubbo-rule") in in_json(doors.run(*commands[-1], "--dry-run"))
-    assert in_json(*(doors.run(*each) for each in commands)) == WANTED
+    assert "[dubbo-rule]" in interfaces.run(*commands[-1], "--strict", code=1)
+    assert ("shop.tag-router", "dubbo-rule") in in_json(interfaces.run(*commands[-1], "--dry-run"))
+    assert in_json(*(interfaces.run(*each) for each in commands)) == WANTED
 
 
 @pytest.mark.parametrize("as_rules", [True, False])
-def test_the_http_api(doors: Doors, *, as_rules: bool) -> None:
+def test_the_http_api(interfaces: Interfaces, *, as_rules: bool) -> None:
     def send(each: Mistake, **body: object) -> str:
         body["content"] = each.texts[-1]
         if as_rules and not each.name:
-            return doors.http.post(f"{doors.api}/rules/default", json=body).text
-        return doors.http.put(
-            f"{doors.api}/config/default/{quote(each.item(), safe='')}", json=body
+            return interfaces.http.post(f"{interfaces.api}/rules/default", json=body).text
+        return interfaces.http.put(
+            f"{interfaces.api}/config/default/{quote(each.item(), safe='')}", json=body
         ).text
 
     for dry_run in (True, False):
         assert in_json(*(send(each, dry_run=dry_run) for each in MISTAKES.values())) == WANTED
 
 
-def test_the_editors_of_the_console(doors: Doors) -> None:
+def test_the_editors_of_the_console(interfaces: Interfaces) -> None:
     of_items, of_rules = Warned(), Warned()
     for each in MISTAKES.values():
         item, form = (
             each.item(),
             {"content": each.texts[-1], "type": "text" if each.name else "yaml"},
         )
-        of_items |= in_page(item, doors.http.post(f"/review{doors.page(item)}", data=form))
+        of_items |= in_page(
+            item, interfaces.http.post(f"/review{interfaces.page(item)}", data=form)
+        )
         if not each.name:
             service, kind, _ = check_text(each.texts[-1]).name
-            path = f"/review/rules/{doors.namespace}/default/{service}?kind={kind}"
-            of_rules |= in_page(item, doors.http.post(path, data=form))
+            path = f"/review/rules/{interfaces.namespace}/default/{service}?kind={kind}"
+            of_rules |= in_page(item, interfaces.http.post(path, data=form))
     assert (of_items, of_rules) == (WANTED, OF_RULES)
 
 
-def test_the_nacos_port_by_way_of_the_page_and_doctor(doors: Doors) -> None:
+def test_the_nacos_port_by_way_of_the_page_and_doctor(interfaces: Interfaces) -> None:
     shown = Warned()
     for each in MISTAKES.values():
-        doors.through_nacos(each.item(), each.texts[-1])
-        shown |= in_page(each.item(), doors.http.get(doors.page(each.item())))
+        interfaces.through_nacos(each.item(), each.texts[-1])
+        shown |= in_page(each.item(), interfaces.http.get(interfaces.page(each.item())))
     assert shown == WANTED
-    findings = json.loads(run_forked("doctor", "-s", doors._node.address, "--json").stdout)[
+    findings = json.loads(run_forked("doctor", "-s", interfaces._node.address, "--json").stdout)[
         "findings"
     ]
-    assert {e["check"] for e in findings if f"{doors.namespace}/" in e["problem"]} >= {*MISTAKES}
+    assert {e["check"] for e in findings if f"{interfaces.namespace}/" in e["problem"]} >= {
+        *MISTAKES
+    }
 
 
-def test_an_item_that_a_port_has_stored_as_text_gets_its_type_back(doors: Doors) -> None:
+def test_an_item_that_a_port_has_stored_as_text_gets_its_type_back(interfaces: Interfaces) -> None:
     """Regression: only a publish through a port restored it."""
-    (doors.folder / "a.yaml").write_text("a: 2")
-    doors.items.publish("a.yaml", "a: 1")
+    (interfaces.folder / "a.yaml").write_text("a: 2")
+    interfaces.items.publish("a.yaml", "a: 1")
     for mend in (
-        partial(doors.items.publish, "a.yaml", "a: 3"),
-        partial(doors.run, "config", "apply", doors.folder),
-        partial(doors.through_nacos, "a.yaml", "a: 4"),
+        partial(interfaces.items.publish, "a.yaml", "a: 3"),
+        partial(interfaces.run, "config", "apply", interfaces.folder),
+        partial(interfaces.through_nacos, "a.yaml", "a: 4"),
     ):
         for broken in ("a: [", "a: {"):
-            doors.through_nacos("a.yaml", broken)
+            interfaces.through_nacos("a.yaml", broken)
         with pytest.raises(ssgovern.InvalidArgumentError):
-            doors.items.publish("a.yaml", "b: [")
+            interfaces.items.publish("a.yaml", "b: [")
         mend()
-        mended = doors.items.get("a.yaml")
+        mended = interfaces.items.get("a.yaml")
         assert (mended.type, mended.labels) == ("yaml", {})
-    doors.through_nacos("a.yaml", "a: [")
-    assert in_page("", doors.http.get(doors.page("a.yaml"))) == {("", "stored-as-text")}
+    interfaces.through_nacos("a.yaml", "a: [")
+    assert in_page("", interfaces.http.get(interfaces.page("a.yaml"))) == {("", "stored-as-text")}
 
 
-def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(doors: Doors) -> None:
-    publish = partial(doors.items.publish, "a.yaml")
+def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(interfaces: Interfaces) -> None:
+    publish = partial(interfaces.items.publish, "a.yaml")
     publish("a: 1")
     publish("a: 2", audience=ssgovern.Audience(percent=5))
-    assert doors.items.review("a.yaml", "a: 2") == ()
+    assert interfaces.items.review("a.yaml", "a: 2") == ()
     assert [each.code for each in publish("a: 3").warnings] == ["trial-dropped"]
     assert [e.code for e in publish("a: 1", group="DEFAULT_GROUP").warnings] == ["nacos-group"]
     meant = rule("entry", "g4", "forward: 'https://api.example.com', note: cookies-leave")
-    assert doors.items.review(meant.item(), meant.texts[-1]) == ()
+    assert interfaces.items.review(meant.item(), meant.texts[-1]) == ()
 
 
-def test_the_namespace_that_nacos_clients_do_not_read(doors: Doors) -> None:
-    (file := doors.folder / "a.txt").write_text("1")
-    doors.namespace = "public"
-    assert in_json(doors.run("config", "publish", file)) == {("a.txt", "nacos-namespace")}
+def test_the_namespace_that_nacos_clients_do_not_read(interfaces: Interfaces) -> None:
+    (file := interfaces.folder / "a.txt").write_text("1")
+    interfaces.namespace = "public"
+    assert in_json(interfaces.run("config", "publish", file)) == {("a.txt", "nacos-namespace")}
 
 
 def test_a_warning_shows_only_what_its_reader_may_read(tmp_path: Path) -> None:
