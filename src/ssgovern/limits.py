@@ -238,7 +238,7 @@ CLIENT_READ_FREE_BYTES = 512
 PARKING_HEARTBEATS_PER_S_MIN = 100
 """A node parks idle connections only if it receives at least this many heartbeats per second.
 
-See `api.native.parking`.
+See `server.api.native.parking`.
 """
 PARKED_AFTER_READS = 2
 """After this many idle reads in a row, a node parks a connection: it reads it only at intervals."""

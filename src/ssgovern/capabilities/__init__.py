@@ -1,1 +1,4 @@
-"""Capabilities, one per folder: each has all its layers, from state machine to console pages."""
+"""The features, one in each folder, from state machine to commands and console pages.
+
+The code that a feature runs in users' programs is in `sdk/`.
+"""

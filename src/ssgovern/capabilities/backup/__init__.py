@@ -1,6 +1,7 @@
 """Scheduled backups, and the time of the cluster's last online backup (ADR 71).
 
-The commands `backup` and `restore` are in `cli/files/`, and the checks in `health/backups.py`.
+The commands `backup` and `restore` are in `cli/files/`, and the checks in
+`server/health/backups.py`.
 """
 
 from __future__ import annotations

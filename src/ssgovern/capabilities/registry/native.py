@@ -2,7 +2,7 @@
 
 Each registry request has its own message type, and registration responses use a specialized
 encoder. There are two reasons: registration is the hot path, and older clients depend on these
-types. Other capabilities share one message type (`api.native.capabilities`).
+types. Other capabilities share one message type (`server.api.native.capabilities`).
 """
 
 from __future__ import annotations

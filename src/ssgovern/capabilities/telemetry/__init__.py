@@ -1,7 +1,7 @@
-"""Telemetry: a collector process that stores calls, traces, logs and samples, and its queries.
+"""Telemetry in nodes and commands: the queries about calls, traces, logs and samples.
 
-The modules in this folder run in nodes and never import `collector`, `ingest` or `store`, which
-need the extra `telemetry`.
+The process that stores them is in `collector/`. Nodes never import it, because it needs the extra
+`telemetry`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The shop demonstration: starts the services in `shop/` and a gateway, and plays the scenes.
+"""The shop demonstration: starts `shop_services/` and a gateway, and plays the scenes.
 
 Every scene checks its own claims. If one does not hold, the demonstration exits with code 1.
 """

@@ -21,7 +21,7 @@ from ssgovern.cli.demo.steps import START_TIMEOUT_S, print_result
 SWITCH = ("switch", "recommendations", "rush-hour")
 _PAID, _DEFERRED = "paid", "to be paid later"
 _RATE_PER_S, _BURST = 5, 10
-"""These values must match `shop/rules/limit.yaml`."""
+"""These values must match `shop_services/rules/limit.yaml`."""
 _RECOMMENDED = "Recommended for you"
 _POLL_S = 0.1
 

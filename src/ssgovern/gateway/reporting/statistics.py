@@ -60,7 +60,7 @@ class Abandoned(NamedTuple):
 
 
 def read_abandoned(line: str) -> Abandoned | None:
-    """Read a line of the log that `settings` defines; None if there is nothing to count."""
+    """Read a line of the log that `envoy_config` defines; None if nothing is to be counted."""
     listener, status, details, took_ms, cluster, address, entry = line.split(" ", 6)
     is_broken = status[0] == "2" and details.startswith("upstream_reset_after_response_started")
     if address == "-" or not took_ms.isdecimal() or not (is_broken or status == "0"):

@@ -1,7 +1,7 @@
 """Writes a service as `pollServices` sends it. Pure.
 
 The rules are parsed, ordered and complete with their defaults, so a follower needs no grammar.
-`language/proxies.py` names the parts that are left out.
+`sdk/rules/enforcers/starter.py` lists what a follower obeys.
 """
 
 from __future__ import annotations

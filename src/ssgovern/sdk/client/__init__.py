@@ -1,1 +1,1 @@
-"""The SDK: registration, discovery and subscriptions. Exported by `ssgovern`."""
+"""The SDK's client: registration, discovery and subscriptions. Exported by `ssgovern`."""

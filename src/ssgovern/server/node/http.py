@@ -170,7 +170,7 @@ def _of_http(front: HttpApp, server: HttpServer) -> Families:
 
 
 class NodeBackend:
-    """Adapts a node to the HTTP API's `api.http.backend.Backend` interface."""
+    """Adapts a node to the HTTP API's `server.api.http.backend.Backend` interface."""
 
     def __init__(self, node: Node, cluster_client: ClusterClient, runtime: Runtime) -> None:
         self._node = node

@@ -1,4 +1,4 @@
-"""Texts of the configuration pages. See `api.http.console.texts`."""
+"""Texts of the configuration pages. See `server.api.http.console.texts`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Response bodies for configuration items; see `api.http.bodies`."""
+"""Response bodies for configuration items; see `server.api.http.bodies`."""
 
 from __future__ import annotations
 

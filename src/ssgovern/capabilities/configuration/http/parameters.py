@@ -1,4 +1,4 @@
-"""Parameters and bodies of requests about items, see `api.http.parameters`."""
+"""Parameters and bodies of requests about items, see `server.api.http.parameters`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The labels and help texts of the rules' forms. See `api.http.console.texts`."""
+"""The labels and help texts of the rules' forms. See `server.api.http.console.texts`."""
 
 from __future__ import annotations
 

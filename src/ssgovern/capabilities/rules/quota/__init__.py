@@ -1,1 +1,4 @@
-"""Rate limits that several processes share. The client's driver is `sdk/shared_limits.py`."""
+"""Rate limits that several processes share.
+
+The client's driver is `sdk/calls/limiters/shared_limits.py`.
+"""

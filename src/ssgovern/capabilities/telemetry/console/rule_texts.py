@@ -1,4 +1,7 @@
-"""Texts about the figures of rules and of Sentinel's resources. See `api.http.console.texts`."""
+"""Texts about the figures of rules and of Sentinel's resources.
+
+See `server.api.http.console.texts`.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""A client's arithmetic of shared limits. Its driver is `shared_limits.py` in `sdk/calls/`."""
+"""A client's arithmetic of shared limits. Its driver is `calls/limiters/shared_limits.py`."""

@@ -1,7 +1,7 @@
 """HTTP as the clients of other registries speak it: requests, responses and routes.
 
 Foreign clients vary, so this module accepts empty path segments, missing media types and unknown
-parameters. Connection limits and deadlines are those of `api.http.port.server`.
+parameters. Connection limits and deadlines are those of `server.api.http.port.server`.
 
 Invariants: a path segment is decoded exactly once; web pages of other origins can neither write nor
 read; a bug fails one request, not the node.

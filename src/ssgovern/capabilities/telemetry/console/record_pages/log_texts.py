@@ -1,4 +1,4 @@
-"""Texts of the page of logs. See `api.http.console.texts`."""
+"""Texts of the page of logs. See `server.api.http.console.texts`."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ import java.util.function.DoubleSupplier;
 
 /**
  * The attempts of one call: their instances and time-outs, and whether another one follows. Mirrors
- * the SDK's {@code sdk/call.py}.
+ * the SDK's {@code sdk/calls/call.py}.
  *
  * <p>No I/O: a client's hook sends each attempt and reports its outcome, and the balancer calls
  * {@link #choose} in between. An attempt for which no instance was chosen has no time-out and is

@@ -8,7 +8,8 @@ import java.util.function.Predicate;
 import java.util.regex.Pattern;
 
 /**
- * What a request passes on to the calls that it causes. Mirrors the SDK's {@code sdk/context.py}.
+ * What a request passes on to the calls that it causes. Mirrors the SDK's {@code
+ * sdk/calls/context.py}.
  *
  * <p>Headers are claims of another process: a bad one is ignored, and never fails a request.
  */

@@ -10,7 +10,7 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.ToDoubleFunction;
 
-/** The rules of one service that are in force at one time. Mirrors {@code sdk/plans.py}. */
+/** The rules of one service that are in force at one time. Mirrors {@code sdk/calls/plans.py}. */
 final class Rules {
   static final class Entrance {
     final Predicate<String> at;

@@ -19,7 +19,8 @@ import java.util.zip.CRC32;
 
 /**
  * The instances and rules of one service at one revision, which decide its calls: lane, switch,
- * route, health, zone, weight. Mirrors the SDK's {@code sdk/call.py} and {@code sdk/routing.py}.
+ * route, health, zone, weight. Mirrors the SDK's {@code sdk/calls/call.py} and {@code
+ * sdk/calls/selection/routing.py}.
  *
  * <p>No I/O: time and random numbers are passed in. Safe for any thread.
  */
