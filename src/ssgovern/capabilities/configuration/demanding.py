@@ -1,6 +1,6 @@
 """Checks a publisher's rights on the things that an item names (`ItemFormat.demands`).
 
-The item's primary checks them, so every port and every way of publishing meets the same check. A
+The item's primary checks them, so every interface that publishes an item meets the same check. A
 node that forwards a request names its caller in `ConfigVersion.credential`.
 
 No log entry decides this. Of two concurrent versions, each is checked as if it came first.

@@ -70,7 +70,7 @@ def copy_kept(keep: pb.ConfigKeep, newest: pb.ConfigVersion, version: pb.ConfigV
         version.labels.update(newest.labels)
         if version.checksum != newest.checksum:
             version.labels.pop(_DATA_KEY_LABEL, None)
-    # An item that a port has stored as text gets its type back, unless the publisher states one.
+    # An item that a protocol stored as text gets its type back, unless the publisher states one.
     meant = newest.labels.get(INVALID_AS)
     is_same = (version.checksum, version.type) == (newest.checksum, newest.type)
     if meant in TYPES and not (keep.as_text or is_same):

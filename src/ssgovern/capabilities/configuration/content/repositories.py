@@ -170,7 +170,7 @@ def _documents(name: str, content: bytes) -> list[SpringDocument]:
 def _remarks(
     item: Packed, raw: bytes, content: bytes, documents: list[SpringDocument]
 ) -> Iterator[TransferNote]:
-    """Name the parts of a file that the port does not treat as Config Server does."""
+    """Name the parts of a file that the protocol does not treat as Config Server does."""
     if item.type == "properties" and raw.decode("latin-1").split() != content.decode().split():
         yield TransferNote(item.path, "not_latin")
     for document in documents:

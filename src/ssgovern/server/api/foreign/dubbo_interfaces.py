@@ -1,6 +1,6 @@
 """Applies an operator's change of a Dubbo application's instance to that process's interfaces.
 
-Dubbo 3 registers a provider as an application, and again for each interface. The ports derive the
+Dubbo 3 registers a provider as an application, and again for each interface. Protocols derive the
 state of the interfaces when they list them, so it does not matter how the change was made, and
 nothing is stored that an `--enable` would have to find again.
 """
@@ -101,7 +101,7 @@ class DubboInterfaces:
         for application in sorted({e.metadata.get("application", "") for e in upserted} - known):
             known.add(application)
             if application in self._overrides:
-                # A port may have listed the interface from another copy before this one had it.
+                # A protocol may have listed the interface from another copy before this one had it.
                 self._announce(key, application)
         if self.topic.copy_of(key).is_empty:
             del self._applications[key]

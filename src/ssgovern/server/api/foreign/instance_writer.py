@@ -63,7 +63,7 @@ class InstanceWriter:
         hold: ExpiryHold | None = None,
     ) -> None:
         self.hold = hold or ExpiryHold()
-        """A port consults this before it removes an instance whose client seems to be gone."""
+        """A protocol consults this before it removes an instance whose client seems to be gone."""
         self._protocol = protocol
         self._registrar = registrar
         self._cache = cache
@@ -138,7 +138,7 @@ class InstanceWriter:
     async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
         """Renew the leases of clients that are still connected; see `Registrar.renew_all`.
 
-        Every error is an outcome, because an error in a port's task would stop the node.
+        Every error is an outcome, because an error in a protocol's task would stop the node.
         """
         leases = [(each.key, self._lease(each)) for each in names]
         try:

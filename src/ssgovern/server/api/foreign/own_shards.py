@@ -1,4 +1,4 @@
-"""Reads this node's own shards for its ports, when the cluster does not answer (ADR 80).
+"""Reads this node's own shards for its protocols, when the cluster does not answer (ADR 80).
 
 Invariant: a result is whole and committed, though perhaps old. It comes only from copies that have
 been in sync since this process started.
