@@ -225,7 +225,7 @@ static bool read_any_field(Span *from, AnyField *field) {
     return type == TAG_BYTES(0) && read_sized(from, &field->bytes);
 }
 
-// `_ERROR` in capabilities/telemetry/ingest/span_groups.py.
+// `_ERROR` in collector/ingest/span_groups.py.
 static bool is_error_status(Span status) {
     Span message;
     return status.size >= 2 && read_span(&status, status.size - 2, &message) &&

@@ -1,4 +1,4 @@
-// Sorts OTLP spans into groups: the twin of capabilities/telemetry/ingest/span_groups.py.
+// Sorts OTLP spans into groups: the twin of collector/ingest/span_groups.py.
 #include "twins.h"
 
 #include "cells.h"
@@ -9,7 +9,7 @@ enum { KEYS_CAPACITY = 64, NAMING_BYTES_CAPACITY = 4096 };
 enum { GROUP_NUMBERS, GROUP_NAMES, GROUP_ENCODINGS, GROUP_HISTOGRAM, GROUP_JOINED };
 enum { CELL_MIN = -320, CELL_MAX = 272 };
 
-// As in capabilities/telemetry/ingest/batch.py.
+// As in collector/ingest/batch.py.
 static const uint64_t INTERVAL_S = 10, DURATION_US_MAX = 86400000000;
 
 // The keys of the attributes that name a call.
