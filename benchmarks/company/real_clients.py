@@ -45,6 +45,7 @@ class RealClients:
         if (ca := installation.ca) is not None:
             prefix = "nacos.remote.client.rpc.tls."
             java += [f"-D{prefix}enable=true", f"-D{prefix}trustCollectionChainPath=file:{ca}"]
+            java += [f"-D{prefix}trustAll=false"]
             prefix = prefix.replace(".", "_")
             self._env |= {f"{prefix}enable": "true", f"{prefix}trustCollectionChainPath": str(ca)}
             python[1:1] = "-c", _PYTHON_WITH_TLS
