@@ -48,7 +48,7 @@ class NodeComponents(Descriptor, Generic[Service, Settings]):
     run: Component[Callable[[RunContext[Service, Settings]], AbstractAsyncContextManager[None]]] = (
         None
     )
-    """The capability's life on a node (see `node.lifecycle`). A port that is off is not run."""
+    """The capability's life on a node (see `node/lifecycle.py`), unless its port is off."""
     derived_items: Component[Callable[[ProtocolContext], DerivedItems]] = None
     """The class of the read-only configuration items that the capability shows to Nacos clients."""
     operations: Component[Mapping[str, NativeOperation[Any]]] = None

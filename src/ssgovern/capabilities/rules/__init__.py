@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.review
     import ssgovern.sdk.rules.language.items
 
-    here = ssgovern.capabilities.rules
+    here, language = ssgovern.capabilities.rules, ssgovern.sdk.rules.language
 else:
-    here = LazyModule(__name__)
+    here, language = LazyModule(__name__), LazyModule("ssgovern.sdk.rules.language")
 
 
 def _describe() -> Capability[here.quota.service.QuotaService, None]:
@@ -53,7 +53,7 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
             labels=here.java.dormancy.labels_for
         ),
         item_review=lambda: here.review.review,
-        implied_rights=lambda: here.language.items.implied_rights,
+        implied_rights=lambda: language.items.implied_rights,
     )
 
 

@@ -130,7 +130,7 @@ class GrpcConnection(TcpConnection):
         """Whether the session has ended, and the connection only answers health checks."""
         self._id = ""
         self._grpc = grpc
-        self._http2 = Http2Server(message_bytes_max=limits.NACOS_MESSAGE_BYTES_MAX)
+        self._http2 = Http2Server(message_bytes_max=nacos_limits.NACOS_MESSAGE_BYTES_MAX)
         self._stream: GrpcCall | None = None
         self._answering: dict[GrpcCall, int] = {}
         """The calls in progress, each with the size of its request."""
