@@ -58,3 +58,7 @@ CONSUL_REMOVED_KEPT = 16_384
 """How many removed service IDs and check IDs, and how many names of emptied services, a node
 remembers.
 """
+
+
+CONSUL_TOKENLESS_WAIT_MS = 60_000
+"""The longest wait of a blocking query without a token, whose empty answer never changes."""

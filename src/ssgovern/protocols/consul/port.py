@@ -8,6 +8,7 @@ from functools import partial
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.protocols.consul import tokenless
 from ssgovern.protocols.consul.agent import AgentRoutes
 from ssgovern.protocols.consul.calls import ConsulCall, ConsulHandler, rejected
 from ssgovern.protocols.consul.catalog import CatalogRoutes
@@ -50,7 +51,7 @@ async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
         *KeyRoutes(context, store).routes(),
         *SessionRoutes(context, settings, sessions, store.session_rights).routes(),
     ):
-        router.add(methods, f"v1/{path}", partial(_authenticated, context, settings, handle))
+        router.add(methods, f"v1/{path}", partial(_authenticated, context, settings, path, handle))
     for part in _UNSUPPORTED:
         router.add("GET PUT POST DELETE", f"v1/{part}/{{rest...}}", partial(_unsupported, part))
     context.start(store.free_abandoned(), "consul-locks")
@@ -60,13 +61,21 @@ async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
 
 
 async def _authenticated(
-    context: ProtocolContext, settings: ConsulSettings, handle: ConsulHandler, request: Request
+    context: ProtocolContext,
+    settings: ConsulSettings,
+    route: str,
+    handle: ConsulHandler,
+    request: Request,
 ) -> Response:
     query, headers = request.query, request.headers
     if token := query.get("token") or headers.get("x-consul-token"):
         caller = context.callers.by_token(token, request.address)
     else:
-        caller = await context.callers.by_header(headers.get("authorization", ""), request.address)
+        authorization = headers.get("authorization", "")
+        has_no_rights = context.access.enforced and not (authorization or settings.anonymous_roles)
+        if has_no_rights and (empty := tokenless.empty_list(route, request)):
+            return await tokenless.answer(context, request, empty)
+        caller = await context.callers.by_header(authorization, request.address)
     if query.get("dc", "") not in ("", settings.datacenter):
         raise rejected(500, "No path to datacenter")
     namespace = query.get("ns") or headers.get("x-consul-namespace", "")

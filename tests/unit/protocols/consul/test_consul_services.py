@@ -295,7 +295,7 @@ def test_service_rights(tmp_path: Path) -> None:
         await served.registry.register("other", host="10.0.0.1", port=1)
         await access.set_role("web", [("default", "web", ["read", "register"])])
         token = (await access.create_token(roles=["web"])).token
-        assert (await http.get("/v1/catalog/services")).status_code == 403
+        assert (await http.get("/v1/catalog/services")).json() == {}
         await put(http, f"agent/service/register?token={token}", WEB)
         http.headers["x-consul-token"] = token
         assert await get(http, "catalog/services") == {"web": []}
