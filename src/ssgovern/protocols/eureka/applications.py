@@ -176,6 +176,14 @@ class Applications:
         self._forget(now_ms)
         return [listed for _, listed in self._recent.values()]
 
+    def complete_delta(self, now_ms: int) -> list[ListedInstance]:
+        """Return a delta that suits any list: the recent removals, and all instances.
+
+        A client that has missed an older removal then counts too many instances, and fetches the
+        full list.
+        """
+        return [*(each for each in self.recent(now_ms) if each.action == DELETED), *self.all()]
+
     @property
     def hash(self) -> str:
         """The hash of all instances."""

@@ -25,7 +25,7 @@ from ssgovern.protocols.eureka.applications import (
     render_applications,
     render_instance,
 )
-from ssgovern.protocols.eureka.views import NamespaceView, Views
+from ssgovern.protocols.eureka.views import Listing, NamespaceView, Views
 from ssgovern.protocols.eureka.xml import read_xml
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
@@ -115,6 +115,9 @@ class EurekaRoutes:
     def _rejection(self, request: Request, status: int, error: SsGovernError | None) -> Response:
         if status == HTTPStatus.BAD_REQUEST and error is not None:
             return Response(status, error.message.encode(errors="replace"), JSON)
+        if request.is_sent_away:
+            # Spring's HTTP library would repeat a 503 at this node, unseen by Eureka's own code.
+            status = HTTPStatus.INTERNAL_SERVER_ERROR.value
         body = {
             "timestamp": self._context.backend.runtime.wall_ms(),
             "status": status,
@@ -254,7 +257,7 @@ class EurekaRoutes:
 
     async def _full(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
-        return _listing(call, view, reach, _FULL_VERSION, view.applications.all)
+        return _listing(call, view, reach, "full", _FULL_VERSION, view.applications.all)
 
     async def _delta(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
@@ -263,7 +266,12 @@ class EurekaRoutes:
         # return the same one. If something has changed within this second, the time of that change
         # is used instead.
         version = max(view.followed.changed_at, now_ms - now_ms % 1000)
-        return _listing(call, view, reach, version, lambda: view.applications.recent(now_ms))
+        request, listed = call.request, view.applications
+        client = request.address, *map(request.headers.get, ("user-agent", "authorization"))
+        if view.pollers.may_have_missed(client, now_ms):
+            select = partial(listed.complete_delta, now_ms)
+            return _listing(call, view, reach, "complete delta", version, select)
+        return _listing(call, view, reach, "delta", version, partial(listed.recent, now_ms))
 
     async def _by_vip(self, field: str, call: _Call) -> Response:
         view, reach = await self._readable(call)
@@ -308,11 +316,12 @@ def _listing(
     call: _Call,
     view: NamespaceView,
     reach: Reach | None,
+    kind: Listing,
     version: int,
     select: Callable[[], list[ListedInstance]],
 ) -> Response:
     """Return a full list or a delta. Callers with equal rights share a cached response."""
-    slot = reach, version == _FULL_VERSION, call.form, call.accepts_gzip
+    slot = reach, kind, call.form, call.accepts_gzip
     known_version, response = view.responses.get(slot, (0, None))
     if response is not None and known_version == version:
         return response

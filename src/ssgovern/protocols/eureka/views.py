@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from typing import Literal
 
 from ssgovern import limits
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.protocols.eureka.applications import (
-    DELTA_WINDOW_MS,
     Applications,
     Format,
     ListedInstance,
 )
+from ssgovern.protocols.eureka.pollers import Pollers
 from ssgovern.server.api.foreign.http import Response
 from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCache
 from ssgovern.wire.pb import model_pb2
@@ -22,8 +23,9 @@ _RESPONSE_BYTES_MAX = 64 << 20
 _READABLE_PAIRS_MAX = 500_000
 """When a namespace remembers this many pairs of a service and a set of rights, it forgets them."""
 
-ResponseKey = tuple[Reach | None, bool, Format, bool]
-"""The caller's rights, whether it wants the full list, the format, and whether it accepts gzip."""
+Listing = Literal["full", "delta", "complete delta"]
+ResponseKey = tuple[Reach | None, Listing, Format, bool]
+"""The caller's rights, the kind of list, the format, and whether it accepts gzip."""
 
 
 class NamespaceView:
@@ -40,11 +42,8 @@ class NamespaceView:
         """For each set of rights, whether it covers a service."""
         for service in followed.copies():
             for instance in service.messages():
-                # Put recent registrations into the delta: a client that switches to this node from
-                # another one may not have them yet.
-                is_recent = instance.registered_at_ms > self.used_ms - DELTA_WINDOW_MS
-                time_ms = self.used_ms if is_recent else None
-                self.applications.put(service.key.service, instance, time_ms)
+                self.applications.put(service.key.service, instance, None)
+        self.pollers = Pollers()
         followed.listeners[self._on_change] = None
 
     def remember(self, key: ResponseKey, version: int, response: Response) -> None:
