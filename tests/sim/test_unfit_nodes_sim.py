@@ -143,15 +143,15 @@ def test_clients_are_sent_away_once(fault: Callable[[Site], None]) -> None:
         if fault is not Site.fill_disk:
             with pytest.raises(TimeoutError):
                 await site.session(session.result(), 10)
-        for port, line, statuses in (
-            # Regression: the retry of Netflix's client counted as its return, so it stayed.
-            ("eureka", "GET /eureka/apps/delta", [503, 503, 200]),
-            ("consul", "GET /v1/health/service/orders?index=1&wait=1ms", [500, 200, 200]),
-        ):
-            assert [(await site.ask(port, line))[0] for _ in range(3)] == statuses
-        assert await site.listen(35) == 200
-        await asyncio.sleep(31)
-        assert await site.listen(AT_ONCE_S) == 503
+        # Regression: Eureka's client retries at the same node, and Spring's library repeats a 503
+        # after 1 s. Both counted as the client's return, so it stayed.
+        for status in (500, 500, 500, 200):
+            assert (await site.ask("eureka", "GET /eureka/apps/delta"))[0] == status
+            await asyncio.sleep(1.1)
+        query = "GET /v1/health/service/orders?index=1&wait=1ms"
+        assert [(await site.ask("consul", query))[0] for _ in range(3)] == [500, 200, 200]
+        # Regression: a Nacos client that had chosen this node again stayed for a minute.
+        assert await site.listen(15) == 503
 
     play(body)
 

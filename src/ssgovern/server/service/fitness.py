@@ -1,13 +1,14 @@
 """Whether this node is fit to serve, and which clients it sends away if it is not (ADR 80).
 
 An unfit node cannot know whether a better one exists. So it sends each client away once, serves a
-client that comes back, and tries again only after a long time. This module does no I/O.
+client that comes back, and tries again after growing pauses. This module does no I/O.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Hashable
+from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.errors import UnavailableError
@@ -56,16 +57,21 @@ class Fitness:
             raise self.error()
 
 
+@dataclass(slots=True)
+class _Dismissal:
+    sent_s: float
+    retries_until_s: float = 0.0
+    returned_s: float | None = None
+
+
 class Dismissals:
     """Remembers when one port has sent each of its clients away."""
 
-    def __init__(self, fitness: Fitness, *, twice: bool = False) -> None:
-        """With `twice`, a client's immediate retry is not its return, and is due too."""
-        self._twice = twice
-        self._retries: dict[int, tuple[int, float]] = {}
-        """How many immediate retries of a client are due, and until when."""
+    def __init__(self, fitness: Fitness, *, with_retries: bool = False) -> None:
+        """With `with_retries`, a client's prompt retries are not its return, and are due too."""
+        self._retries_s = limits.DISMISSAL_RETRY_MS / 1000.0 if with_retries else 0.0
         self.fitness = fitness
-        self._sent_s: dict[int, float] = {}
+        self._sent: dict[int, _Dismissal] = {}
         """By the hash of a client, whose name may be long; oldest first."""
 
     def is_due(self, client: Hashable, connected_s: float = math.inf) -> bool:
@@ -77,24 +83,21 @@ class Dismissals:
         fitness, key = self.fitness, hash(client)
         if not fitness.sends_away:
             return False
-        now_s, sent_s = fitness.now_s(), self._sent_s.get(key, -math.inf)
-        lasted_ms = (sent_s - fitness.since_s) * 1000.0
-        pause_ms = min(max(lasted_ms, limits.DISMISSAL_PAUSE_MS_MIN), limits.DISMISSAL_PAUSE_MS_MAX)
-        retries, until_s = self._retries.pop(key, (0, now_s))
-        if now_s >= until_s:
-            retries = 0
-        if lasted_ms >= 0.0 and (now_s - sent_s) * 1000.0 < pause_ms:
-            if connected_s >= sent_s:
-                if retries > 1:
-                    self._retries[key] = retries - 1, until_s
-                return retries > 0
-        else:
-            self._sent_s.pop(key, None)
-            self._sent_s[key] = now_s
-        if self._twice:
-            self._retries[key] = retries + 1, now_s + limits.DISMISSAL_RETRY_MS / 1000.0
-        if len(self._sent_s) > limits.DISMISSALS_KEPT:
-            oldest = next(iter(self._sent_s))
-            del self._sent_s[oldest]
-            self._retries.pop(oldest, None)
+        now_s, last = fitness.now_s(), self._sent.get(key)
+        if last is None or last.sent_s < fitness.since_s or self._has_stayed(last, now_s):
+            self._sent.pop(key, None)
+            last = self._sent[key] = _Dismissal(now_s)
+            if len(self._sent) > limits.DISMISSALS_KEPT:
+                del self._sent[next(iter(self._sent))]
+        elif connected_s >= last.sent_s:
+            if now_s >= last.retries_until_s and last.returned_s is None:
+                last.returned_s = now_s
+            return now_s < last.retries_until_s
+        last.retries_until_s = now_s + self._retries_s
         return True
+
+    def _has_stayed(self, last: _Dismissal, now_s: float) -> bool:
+        # The pause begins with the return, so that a client never loses two renewals in a row.
+        lasted_ms = (last.sent_s - self.fitness.since_s) * 1000.0
+        pause_ms = min(max(lasted_ms, limits.DISMISSAL_PAUSE_MS_MIN), limits.DISMISSAL_PAUSE_MS_MAX)
+        return last.returned_s is not None and (now_s - last.returned_s) * 1000.0 >= pause_ms

@@ -319,7 +319,7 @@ class ForeignApp:
         self.outside = outside
         self.listeners = Listeners()
         access.listeners.append(lambda _changed: self.listeners.recheck())
-        self._dismissals = Dismissals(fitness, twice=dialect.retries_same_node)
+        self._dismissals = Dismissals(fitness, with_retries=dialect.retries_same_node)
         fitness.listeners[self.listeners.recheck] = None
 
     def stop(self) -> None:
