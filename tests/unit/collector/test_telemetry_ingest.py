@@ -361,7 +361,7 @@ def test_attributes_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_nested_values_count_as_attributes(monkeypatch: pytest.MonkeyPatch) -> None:
     """One attribute with very many members cannot keep the only writer busy either."""
     monkeypatch.setattr(telemetry_limits, "TELEMETRY_ATTRIBUTES_MAX", 40)
-    monkeypatch.setattr(telemetry_limits, "TELEMETRY_VALUE_CHARS_MAX", 10)
+    monkeypatch.setattr("ssgovern.collector.ingest.attributes.TELEMETRY_VALUE_CHARS_MAX", 10)
     monkeypatch.setattr(telemetry_limits, "TELEMETRY_RECORD_BYTES_MAX", 4_200)
     inner = {"kvlist_value": {"values": [{"key": "k" * 200}] * 9}}
     value = {"array_value": {"values": [inner] * 5}}

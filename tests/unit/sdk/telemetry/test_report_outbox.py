@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from support.call_cores import Ruled
 from support.ports import free_port
 
+from ssgovern.capabilities.telemetry import limits as collector_limits
 from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
     CALLER_SIDE,
@@ -95,8 +96,8 @@ def test_the_largest_report_fits_a_collector() -> None:
     [report] = emptied(outbox)
     found = contents(report)
     assert found["calls"] + found["lost calls"] == 160_000
-    assert found["calls"] + found["spans"] + found["logs"] < telemetry_limits.TELEMETRY_ITEMS_MAX
-    assert report.ByteSize() < telemetry_limits.TELEMETRY_BODY_BYTES_MAX
+    assert found["calls"] + found["spans"] + found["logs"] < collector_limits.TELEMETRY_ITEMS_MAX
+    assert report.ByteSize() < collector_limits.TELEMETRY_BODY_BYTES_MAX
 
 
 @given(st.lists(st.tuples(st.sampled_from("abcde"), st.sampled_from(["ok", "ok", "mute", "away"]))))
