@@ -16,36 +16,43 @@ import httpx
 import pytest
 from support.foreign import Served, with_protocols
 
-import ssgovern
 from ssgovern.protocols.eureka.applications import DELTA_WINDOW_MS
 from ssgovern.protocols.eureka.pollers import Pollers
 
-Change = Callable[[ssgovern.Registry], Awaitable[object]]
+Change = Callable[[Served], Awaitable[object]]
 
 
-async def swap(registry: ssgovern.Registry) -> None:
-    await registry.update("orders", "green", enabled=True)
-    await registry.update("orders", "blue", enabled=False)
+async def swap(served: Served) -> None:
+    await served.registry.update("orders", "green", enabled=True, any_owner=True)
+    await served.registry.update("orders", "blue", enabled=False, any_owner=True)
 
 
-async def replace(registry: ssgovern.Registry) -> None:
-    await registry.deregister("orders", "blue")
-    await register(registry, "orders", "red", 3)
+async def replace(served: Served) -> None:
+    await served.registry.deregister("orders", "blue", any_owner=True)
+    await register(served, "orders", "red", 4)
 
 
-async def register(registry: ssgovern.Registry, service: str, name: str, port: int) -> None:
-    await registry.register(service, host="10.0.0.1", port=port, instance_id=name, ephemeral=False)
+async def register(served: Served, service: str, name: str, port: int) -> None:
+    """Register an instance whose lease outlasts the restart."""
+    instance = {"instanceId": name, "app": service, "vipAddress": service, "port": {"$": port}}
+    instance |= {"hostName": "h", "ipAddr": "10.0.0.1", "dataCenterInfo": {"name": "MyOwn"}}
+    response = await served.http["eureka"].post(
+        f"/eureka/apps/{service}", json={"instance": instance}
+    )
+    response.raise_for_status()
 
 
 OF_INSTANCES: dict[str, Change] = {
     "swap": swap,
     "replace": replace,
-    "metadata": lambda registry: registry.update("orders", "blue", metadata={"version": "2"}),
-    "last instance": lambda registry: registry.deregister("lonely", "only"),
+    "metadata": lambda served: served.registry.update(
+        "orders", "blue", metadata={"k": "2"}, any_owner=True
+    ),
+    "last instance": lambda served: served.registry.deregister("lonely", "only", any_owner=True),
 }
 OF_ITEMS: dict[str, Change] = {
-    "content": lambda registry: registry.configuration.publish("flags", "b"),
-    "deletion": lambda registry: registry.configuration.delete("flags"),
+    "content": lambda served: served.registry.configuration.publish("flags", "b"),
+    "deletion": lambda served: served.registry.configuration.delete("flags"),
 }
 
 
@@ -130,12 +137,13 @@ def test_a_client_learns_of_a_change_from_before_the_nodes_start(
     async def before(served: Served) -> None:
         registry = served.registry
         for port, name in enumerate(("orders blue", "orders green", "lonely only"), 1):
-            await register(registry, *name.split(), port)
-        await registry.update("orders", "green", enabled=False)
+            await register(served, *name.split(), port)
+        out_of_service = "/eureka/apps/ORDERS/green/status?value=OUT_OF_SERVICE"
+        (await served.http["eureka"].put(out_of_service)).raise_for_status()
         await registry.configuration.publish("flags", "a")
         for name, client in clients.items():
             await client.start(served.http[name])
-        await (OF_INSTANCES | OF_ITEMS)[change](registry)
+        await (OF_INSTANCES | OF_ITEMS)[change](served)
 
     async def after(served: Served) -> None:
         has_learnt = set()
