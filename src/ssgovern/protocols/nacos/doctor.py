@@ -1,4 +1,4 @@
-"""`doctor`'s check that the Nacos port lets Sentinel and Dubbo read their rules."""
+"""`doctor`'s checks that Nacos clients can read their rules, and still listen to their items."""
 
 from __future__ import annotations
 
@@ -13,8 +13,16 @@ _NAMED_MAX = 10
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Name the refused readers of rules. This is only advice, because anybody can cause it."""
-    refused = [e for facts in visit.facts.values() for e in facts.refused_clients if e.rules_item]
+    """Name the clients that get no changes. This is only advice, because anybody can cause it."""
+    clients = [each for facts in visit.facts.values() for each in facts.refused_clients]
+    stopped = [each for each in clients if each.has_stopped_listening]
+    if named := sorted(f"{each.name} at {each.address}: {each.reason}" for each in stopped):
+        problem = f"{counted(len(named), 'connected Nacos client')} may have stopped listening"
+        remedy = "restart those that should follow their configuration."
+        yield Finding(
+            "client-not-listening", "advice", problem, remedy, "; ".join(named[:_NAMED_MAX])
+        )
+    refused = [each for each in clients if each.rules_item]
     if named := sorted({f"{e.name} at {e.address}, {e.rules_item}: {e.reason}" for e in refused}):
         problem = f"the Nacos port refuses {counted(len(named), 'reader')} of rules"
         yield Finding(

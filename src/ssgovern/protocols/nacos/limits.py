@@ -6,6 +6,8 @@ from ssgovern.sdk.configuration import limits as config_limits
 
 NACOS_MESSAGE_BYTES_MAX = config_limits.HTTP_CONFIG_BODY_BYTES_MAX
 """Size of one gRPC message. It is enough for the largest configuration item, escaped as JSON."""
+NACOS_INATTENTIVE_MS = 60_000
+"""`doctor` names a client that has not listened, or not reacted to a change, for this long."""
 NACOS_READ_BUDGET_BYTES = 32 << 10
 """How much gRPC input one iteration of the event loop handles: about a hundred calls."""
 NACOS_PATIENCE_MS = 3_000

@@ -34,7 +34,7 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
             return grpc.subscriptions.subscribers(service)
         return chain(parts.items.followers.rows(item), parts.items.refused.rows(item))
 
-    context.audit.refused.sources.append(parts.items.refused.facts)
+    context.audit.refused.sources += (parts.items.refused.facts, grpc.inattentive)
     context.item_followers = followers
     context.service_subscribers = grpc.subscriptions.subscribers
     async with (

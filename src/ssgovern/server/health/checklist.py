@@ -64,7 +64,7 @@ def _refused_clients(facts: Facts) -> Iterator[Finding]:
     """This is only advice, because anybody can cause a refusal."""
     by_port: dict[str, set[str]] = {}
     for client in (client for each in facts.values() for client in each.refused_clients):
-        if not client.rules_item:
+        if not (client.rules_item or client.has_stopped_listening):
             line = f"{client.name or 'a client'} at {client.address}: {client.reason or 'refused'}"
             by_port.setdefault(client.port, set()).add(line)
     remedy = "correct their credentials, or give them the right or the setting that they lack."

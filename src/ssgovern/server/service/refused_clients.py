@@ -81,4 +81,9 @@ class RefusedClients:
             if streak.is_lasting and streak.last_ms >= since_ms
         )
         for each in islice(chain(*(source() for source in self.sources), lasting), _REPORTED_MAX):
-            yield each if with_texts else RefusedClient(port=each.port, address=each.address)
+            bare = RefusedClient(
+                port=each.port,
+                address=each.address,
+                has_stopped_listening=each.has_stopped_listening,
+            )
+            yield each if with_texts else bare

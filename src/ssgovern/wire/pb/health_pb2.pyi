@@ -190,18 +190,20 @@ class NoticeFacts(_message.Message):
     def __init__(self, receivers: _Optional[_Iterable[str]] = ..., problems: _Optional[_Iterable[str]] = ..., controller_lost_ms: _Optional[int] = ..., controller_found_ms: _Optional[int] = ...) -> None: ...
 
 class RefusedClient(_message.Message):
-    __slots__ = ("port", "address", "name", "reason", "rules_item")
+    __slots__ = ("port", "address", "name", "reason", "rules_item", "has_stopped_listening")
     PORT_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     RULES_ITEM_FIELD_NUMBER: _ClassVar[int]
+    HAS_STOPPED_LISTENING_FIELD_NUMBER: _ClassVar[int]
     port: str
     address: str
     name: str
     reason: str
     rules_item: str
-    def __init__(self, port: _Optional[str] = ..., address: _Optional[str] = ..., name: _Optional[str] = ..., reason: _Optional[str] = ..., rules_item: _Optional[str] = ...) -> None: ...
+    has_stopped_listening: bool
+    def __init__(self, port: _Optional[str] = ..., address: _Optional[str] = ..., name: _Optional[str] = ..., reason: _Optional[str] = ..., rules_item: _Optional[str] = ..., has_stopped_listening: _Optional[bool] = ...) -> None: ...
 
 class KeyFacts(_message.Message):
     __slots__ = ("held", "used")

@@ -16,7 +16,7 @@ from ssgovern import Audience
 from ssgovern.capabilities.rules.commands.statuses import unread_by_sentinel
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import RuleStore
-from ssgovern.protocols.nacos import doctor
+from ssgovern.protocols.nacos import doctor, limits
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb.health_pb2 import HEALTH_DOCTOR, HealthRequest
 
@@ -122,5 +122,33 @@ def test_a_trial_by_port_warns_of_nacos_clients(tmp_path: Path) -> None:
                 audience = Audience(names=("10.0.0.9:80", "127.0.0.1:80", *names))
                 made = await store.publish("orders.yaml", "a: 2", audience=audience)
                 assert [each.code for each in made.warnings] == codes
+
+    with_nacos(tmp_path, body)
+
+
+def test_doctor_names_a_client_that_has_stopped_listening(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client that only reads at its start is not named, and neither is one that reacts."""
+    monkeypatch.setattr(limits, "NACOS_INATTENTIVE_MS", 0)
+    python = "Nacos-Python-Client:v3.2.0"
+    item = {"dataId": "a.txt", "group": "DEFAULT_GROUP"}
+
+    async def body(served: Served) -> None:
+        async def advice() -> str:
+            facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
+            return "".join([each.detail async for each in doctor.check(Mock(facts={1: facts}))])
+
+        await served.registry.configuration.publish("a.txt", "1")
+        async with connected(served.ports["nacos"], python, labels={"module": "config"}) as client:
+            assert "listened to no item since it connected" in await advice()
+            await client.ok("ConfigQueryRequest", **item)
+            assert not await advice()
+            await listen(client, **item)
+            await served.registry.configuration.publish("a.txt", "2")
+            await client.pushed()
+            assert "not reacted to a change of default/default/a.txt" in await advice()
+            await listen(client, **item)
+            assert not await advice()
 
     with_nacos(tmp_path, body)

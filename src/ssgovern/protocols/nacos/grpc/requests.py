@@ -6,6 +6,7 @@ the node.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -236,6 +237,7 @@ class GrpcRequests:
     async def _read(self, request: _GrpcRequest) -> bytes:
         session, caller, body = request
         key = self._item(body).key
+        session.attention.on_read(key, asyncio.get_running_loop().time())
         try:
             version, content = await self._parts.items.used(caller, key, session.client.identity)
         except NotFoundError:
@@ -271,6 +273,7 @@ class GrpcRequests:
 
     async def _listen(self, request: _GrpcRequest) -> bytes:
         session, caller, body = request
+        session.attention.on_listened()
         listed = body.each("configListenContexts", limits.NACOS_SUBSCRIPTIONS_MAX)
         known = {self._item(each): each.text("md5") for each in listed}
         changed = []

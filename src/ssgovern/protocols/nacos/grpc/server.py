@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
 
@@ -31,6 +31,7 @@ from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server
 from ssgovern.transport.tls import TlsListener
+from ssgovern.wire.pb.health_pb2 import RefusedClient
 
 log = logging.getLogger("ssgovern.nacos")
 
@@ -78,6 +79,19 @@ class GrpcPort:
     def may_be_slow(self) -> bool:
         """Whether the cluster may need more than a few milliseconds for a request."""
         return self.loop.time() < self._warm_s or self.context.loads.hold.is_active
+
+    def inattentive(self) -> Iterator[RefusedClient]:
+        """Yield the connected clients that have stopped listening, for `doctor`."""
+        now_s = self.loop.time()
+        for session in (each.session for each in self.connections):
+            if session is not None and (reason := session.attention.lapse(now_s)):
+                yield RefusedClient(
+                    port="nacos",
+                    address=session.client.address,
+                    name=session.client.name,
+                    reason=reason,
+                    has_stopped_listening=True,
+                )
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
@@ -356,6 +370,8 @@ class GrpcConnection(TcpConnection):
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()
+        if self.session.may_reconnect_twice and labels.get("module") == "config":
+            self.session.attention.expect_listening(self._received_s)
         if self.session.is_python:
             self._grpc.of_python.setdefault(self.address, {})[self] = None
             if self._grpc.may_be_slow and labels.get("module") == "config":

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.followers import ListeningClient
+from ssgovern.protocols.nacos.grpc.attention import Attention
 
 _VERSION = re.compile(r":v(\d{1,4})\.(\d{1,4})")
 
@@ -54,6 +55,7 @@ class NacosSession:
         self.may_reconnect_twice = self.is_python and version >= (3, 2)
         """Whether both a broken stream and a failed health check start a reconnection."""
         self.client = client
+        self.attention = Attention()
         self.is_open = True
         self.was_sent_away = False
         """Whether the node has told the client to reconnect, for lack of room."""

@@ -263,6 +263,7 @@ class NacosSubscriptions:
         # Do not compare MD5s here. The client reacts to the push with a new listen request, and the
         # node compares them then.
         push = self.new_push("ConfigChangeNotifyRequest", item_fields(item))
+        session.attention.on_notified(item.key, self._loop.time())
         session.push(item, push, self._loop.time())
 
     # --- connections -----------------------------------------------------------------------
