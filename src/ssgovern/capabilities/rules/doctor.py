@@ -7,9 +7,11 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
+from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.health.findings import Finding, found
@@ -42,6 +44,8 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                 yield Finding("rule-rejected", "warning", problem, remedy, rejections[0])
             elif name.kind == "entry" and not following:
                 yield no_gateway(registry.namespace, group, name)
+        async for finding in withheld(registry, visit.now_ms):
+            yield finding
         for group, service in services:
             for finding in await unenforced(RuleStore(registry, group), service, visit.now_ms):
                 yield finding
@@ -83,3 +87,26 @@ def no_gateway(namespace: str, group: str, name: DocumentName) -> Finding:
     """Return the warning about a document of entries that no gateway follows."""
     where = f"{name.title} in {namespace}/{group}"
     return replace(found("gateway-missing", "warning", where=where), subject=where)
+
+
+async def withheld(registry: Registry, now_ms: int) -> AsyncIterator[Finding]:
+    """Warn of the rules that a namesake keeps from Sentinel or Dubbo, in a client's namespace."""
+    by_name: dict[str, list[ServiceKey]] = {}
+    for each in await registry.services():
+        by_name.setdefault(each.service, []).append(each.key)
+    shared = {name: keys for name, keys in by_name.items() if len(keys) > 1}
+    for group in sorted({key.group for keys in shared.values() for key in keys} - {DEFAULT_GROUP}):
+        store = RuleStore(registry, group)
+        for service in sorted({each.name.service for each in await store.listed()} & {*shared}):
+            if not await has_namesake(registry, shared[service]):
+                continue
+            survey = RuleSurvey(store, now_ms / 1000.0)
+            statuses = await survey.of_stored(await store.stored(service))
+            lapsed = [
+                e.rule for e in statuses if "several-groups" in (s.cause for s in e.shortfalls)
+            ]
+            if lapsed:
+                where = f"{service} in {registry.namespace}/{group}"
+                groups = ", ".join(each.group for each in shared[service])
+                finding = found("rules-withheld", "warning", where=where, groups=groups)
+                yield replace(finding, subject=where, detail=", ".join(lapsed))

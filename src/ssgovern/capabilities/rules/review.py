@@ -12,6 +12,7 @@ from contextlib import suppress
 from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
 from ssgovern.capabilities.rules.checking import hazards, warnings
 from ssgovern.capabilities.rules.checking.documents import gained_keys
+from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
 from ssgovern.errors import NotFoundError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
@@ -156,8 +157,9 @@ class _Surroundings:
             if name.kind == "limit" and self._allows("config-read", name.item, DEFAULT_GROUP)
         ]
         keys = await self._visible_services() if titles else []
-        is_only_here = {each.group for each in keys if each.service == service} == {self._group}
-        return ", ".join(titles) if is_only_here else ""
+        keys = [each for each in keys if each.service == service]
+        is_here = any(each.group == self._group for each in keys)
+        return ", ".join(titles) if is_here and not await has_namesake(self._registry, keys) else ""
 
     def _allows(self, action: str, name: str, group: str = "") -> bool:
         key = ServiceKey(self._registry.namespace, group or self._group, name)

@@ -559,6 +559,16 @@ WORDING = {
             "请启动 `ss-govern gateway`，或删除这些网关路由。",
         ),
     ),
+    "rules-withheld": (
+        Text(
+            "Sentinel and Dubbo do not get the rules of {where}: that name registers in {groups}",
+            "Sentinel 和 Dubbo 得不到 {where} 的规则：这个名称注册在 {groups} 中",
+        ),
+        Text(
+            "rename one of the services, or move it to another namespace.",
+            "请给其中一个服务改名，或把它移到另一个命名空间。",
+        ),
+    ),
     "versions-differ": (
         Text("the nodes run different versions", "各节点的版本不一致"),
         Text("finish the upgrade, one node at a time.", "请逐个节点完成升级。"),

@@ -50,7 +50,7 @@ def status(kind: str, rule: str, **fields: Any) -> RuleStatus:
     document = check_text(f"{{kind: {kind}, service: orders, rules: [{rule}]}}").document
     callers, readers = fields.pop("callers", []), fields.pop("readers", {})
     fields = {"instances": [A], "followers": callers, "subscribers": callers} | fields
-    fields.setdefault("resources", {"/orders"})
+    fields.setdefault("resources", {"orders": {"/orders": 0}})
     reports = {document.title: {each.session_id: each for each in fields["followers"]}}
     evidence = ServiceEvidence(
         service="orders", rules=RuleSet.of([document], 0), reports=reports, **fields
@@ -282,7 +282,7 @@ def test_a_path_that_sentinel_has_never_counted_is_unknown() -> None:
     """Regression: a limit on a mistyped path was shown as enforced."""
     own = {"readers": {"orders-flow-rules": [reader()], "orders-system-rules": [reader()]}}
     assert outcome("limit", "{match: {path: /order}, rate: 2/s}", **own) == "unknown sentinel-path"
-    assert outcome("limit", "{rate: 2/s}", resources=(), **own) == "enforced"
+    assert outcome("limit", "{rate: 2/s}", resources={}, **own) == "enforced"
 
 
 _SPLIT = "{split: [{to: {version: v1}, weight: 9}, {to: {version: v2}, weight: 1}]}"
@@ -312,3 +312,41 @@ def test_a_proxy_needs_enough_instances_in_each_destination_to_eject_one(
     expected = Shortfall("too-few-instances", ("edge at 10.0.0.1:50000",), lacking)
     assert found.shortfalls == (expected,) * bool(lacking)
     assert len(found.enforcing) == 2 - bool(lacking)
+
+
+LEVEL = "com.shop.Stock:level(int)"
+OF_SENTINEL = {
+    "instances": [replace(A, metadata=SPRING)],
+    "readers": {"orders-flow-rules": [reader()]},
+}
+
+
+@pytest.mark.parametrize(
+    ("more", "refused", "expected"),
+    [
+        ("", 0, "enforced"),
+        (", caller: web", 0, "unknown sentinel-resource"),
+        (", caller: web", 3, "enforced"),
+    ],
+)
+def test_a_limit_is_enforced_once_sentinel_counts_its_resource(
+    more: str, refused: int, expected: str
+) -> None:
+    """Regression: a Dubbo limit that refused calls stayed unknown, like a dead one."""
+    rule = f"{{name: '{LEVEL}', match: {{rpc: com.shop.Stock/level{more}}}, rate: 2/s}}"
+    counted = {"orders": {LEVEL: refused}}
+    assert outcome("limit", rule, resources=counted, **OF_SENTINEL) == expected
+    elsewhere = {"web": {LEVEL: refused}}
+    assert outcome("limit", rule, resources=elsewhere, **OF_SENTINEL) == "unknown sentinel-resource"
+
+
+@pytest.mark.parametrize(
+    ("match", "nearest"), [("rpc: com.shop.Stock/level", LEVEL), ("path: /order", "/orders")]
+)
+def test_a_limit_that_matches_nothing_is_told_the_reported_names(match: str, nearest: str) -> None:
+    """The most similar name comes first, and Sentinel's sums are no resources."""
+    counted = {"orders": dict.fromkeys(("__total_inbound_traffic__", "/orders", LEVEL), 0)}
+    found = status("limit", f"{{match: {{{match}}}, rate: 2/s}}", resources=counted, **OF_SENTINEL)
+    [shortfall] = found.shortfalls
+    assert f"Sentinel has reported calls to {nearest}, " in str(shortfall)
+    assert "inbound" not in str(shortfall)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
@@ -36,8 +36,10 @@ class ServiceEvidence:
     """The published items that Dubbo reads in place of the translation of the service's rules."""
     in_force: RuleSet | None = None
     """All rules of the service, if they were read. `rules` has only those that are judged."""
-    resources: Collection[str] = ()
-    """The service's resources on which Sentinel has lately counted a call."""
+    resources: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """The resources on which the Sentinel of the service, or of a caller, has lately counted a
+    call, by application. Each has the number of calls that it refused.
+    """
     old_consumers: Mapping[str, str] = field(default_factory=dict)
     """The release of each consumer before Dubbo 3.3 that calls the service, by its name."""
     has_split: bool = False

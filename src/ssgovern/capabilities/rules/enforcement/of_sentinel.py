@@ -1,14 +1,15 @@
 """Judges whether a Java application enforces a rule through Sentinel. Pure.
 
 The evidence is that a data source has read the present content of the item that holds the rule.
-That suffices for a limit on a whole application. A limit on a path also needs a call that Sentinel
-has counted under that name, because Sentinel accepts a rule for a resource that does not exist.
+That suffices for a limit on a whole application. Any other rule also needs a call that Sentinel has
+counted under its resource, because Sentinel accepts a rule for a resource that does not exist.
 """
 
 from __future__ import annotations
 
+import difflib
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of
@@ -20,6 +21,8 @@ from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
 from ssgovern.sdk.rules.language.model import LimitRule, Rule
 
 _FLOWS = "-flow-rules"
+_UNSEEN = ("sentinel-resource", "sentinel-path")
+_SUMS = ("__total_inbound_traffic__", "(other)")
 
 
 class SentinelOffer(NamedTuple):
@@ -29,8 +32,10 @@ class SentinelOffer(NamedTuple):
     """Each item that holds the rule, with the resource that the code must guard, if any."""
     obstacle: str
     """Why no item holds the rule."""
-    unseen_path: str = ""
-    """The rule's path, unless the application is known to have such a route."""
+    resource: str = ""
+    """The resource in Sentinel's own rule; empty if the rule covers the whole application."""
+    selects_callers: bool = False
+    """Whether that rule needs the callers' names, of which only a refused call is evidence."""
     ignored: str = ""
     """The fields that the translation leaves out."""
     withheld: ProcessStatus | None = None
@@ -41,18 +46,19 @@ def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
     """Return where Sentinel finds a limit, breaker or switch."""
     if withheld := evidence.withheld.get(rule.document):
         return SentinelOffer({}, "", withheld=withheld)
-    rules, obstacles, unseen = evidence.rules, [], ""
+    rules, obstacles, resource, selects_callers = evidence.rules, [], "", False
     suffixes: dict[str, str] = {}
     for each, found, obstacle in sentinel.expressions(rules):
         if each.id == rule.id and found is not None:
             # Spring's routes and the system rules need nothing in the application's code.
             is_own = isinstance(rule, LimitRule) and rule.at == "callee" and not rule.by
             is_plain = is_own and not (rule.match.rpc or rule.match.caller)
-            resource = found.fields["resource"] if found.type != "system" else ""
+            resource = str(found.fields["resource"]) if found.type != "system" else ""
             resource = evidence.service if resource == "-" else resource
-            unseen = str(resource) if is_plain and resource not in evidence.resources else ""
+            selects_callers = is_own and bool(rule.match.caller)
             needs = "" if is_plain else f"the resource {resource!r}"
-            needs += " and names its callers" * (is_own and bool(rule.match.caller))
+            if selects_callers:
+                needs += " and names its callers"
             suffixes |= {name: needs for name, of in sentinel.SUFFIXES.items() if of == found.type}
         obstacles += [obstacle] * (each.id == rule.id)
     for route, listed in (
@@ -64,7 +70,8 @@ def offer_of(rule: Rule, evidence: ServiceEvidence) -> SentinelOffer:
                 suffixes[gateway.FLOWS] = route and f"a route with the id {route!r}"
             obstacles += [obstacle] * (each.id == rule.id)
     ignored = ", ".join(map(str, SENTINEL.gaps_in(rule)))
-    return SentinelOffer(suffixes, next(filter(None, obstacles), ""), unseen, ignored)
+    obstacle = next(filter(None, obstacles), "")
+    return SentinelOffer(suffixes, obstacle, resource, selects_callers, ignored)
 
 
 def items_for(application: str, offer: SentinelOffer) -> list[str]:
@@ -90,7 +97,7 @@ def of_caller(
     """Judge a caller. Its data source has a connection of its own, so any of them stands for it."""
     offer = offer_of(rule, evidence)
     found = [status for _, status in _data_sources(application, offer, evidence)]
-    found.sort(key=lambda each: each.cause in ("sentinel-resource", "sentinel-path"))
+    found.sort(key=lambda each: each.cause in _UNSEEN)
     return next(iter(found), _absent(application, offer, evidence))._replace(process=process)
 
 
@@ -139,8 +146,11 @@ def _data_sources(
     """Yield the host of each reader of an item that holds the rule, and its status."""
     # A gateway's adapter has no resources for paths, so a gateway obeys only its own item.
     is_of_gateway = is_gateway(application, evidence)
-    for suffix, needs in offer.suffixes.items():
+    counted = evidence.resources.get(application, {})
+    is_counted = counted.get(offer.resource, -1) >= (1 if offer.selects_callers else 0)
+    for suffix, wanted in offer.suffixes.items():
         item = application + suffix
+        needs = "" if is_counted and suffix != gateway.FLOWS else wanted
         if is_of_gateway and suffix == _FLOWS:
             continue
         for reader in evidence.readers.get(item) or ():
@@ -151,9 +161,17 @@ def _data_sources(
                 status = ProcessStatus("", "no-data-source", groups)
             if offer.ignored and status.cause in ("", "sentinel-resource"):
                 status = ProcessStatus("", "partly-supported", offer.ignored)
-            if suffix == _FLOWS and offer.unseen_path and not status.cause:
-                status = ProcessStatus("", "sentinel-path", offer.unseen_path)
+            if suffix == _FLOWS and offer.resource and not (is_counted or status.cause):
+                status = ProcessStatus("", "sentinel-path", offer.resource)
+            if status.cause in _UNSEEN and offer.resource and offer.resource not in counted:
+                status = status._replace(reported=_nearest(offer.resource, counted))
             yield host_of(reader), status
+
+
+def _nearest(resource: str, counted: Iterable[str]) -> str:
+    """Name the reported resources that are most like one which Sentinel has not reported."""
+    names = [each for each in counted if each not in _SUMS]
+    return ", ".join(difflib.get_close_matches(resource, names, NAMED_MAX, cutoff=0.0))
 
 
 def _of_reader(reader: Subscriber, item: str, needs: str, *, is_stored: bool) -> ProcessStatus:

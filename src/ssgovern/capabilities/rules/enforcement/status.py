@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ssgovern.bilingual import Language
-from ssgovern.capabilities.rules.enforcement.wording import CAUSES, Enforcement
+from ssgovern.capabilities.rules.enforcement.wording import CAUSES, OTHER_NAMES, Enforcement
 
 NAMED_MAX = 5
 """How many processes with the same cause a message names."""
@@ -25,6 +25,8 @@ class Shortfall(NamedTuple):
     """A key of `CAUSES`. It is a stable name for programs."""
     processes: tuple[str, ...] = ()
     detail: str = ""
+    reported: str = ""
+    """The names that Sentinel has reported instead of the rule's resource."""
 
     @property
     def status(self) -> Enforcement:
@@ -35,6 +37,9 @@ class Shortfall(NamedTuple):
         """Return the reason and the remedy, which may be empty, in `en` or `zh`."""
         cause = CAUSES[self.cause]
         reason, remedy = cause.reason.of(language), cause.remedy.of(language)
+        if self.reported:
+            remedy = OTHER_NAMES.of(language)
+            return reason.format(detail=self.detail), remedy.format(names=self.reported)
         return reason.format(detail=self.detail), remedy.format(detail=self.detail)
 
     @property
@@ -55,6 +60,7 @@ class ProcessStatus(NamedTuple):
     cause: str = ""
     """Empty if the process enforces the rule; otherwise as in `Shortfall`."""
     detail: str = ""
+    reported: str = ""
 
 
 class RuleStatus(NamedTuple):
@@ -68,11 +74,11 @@ class RuleStatus(NamedTuple):
     @classmethod
     def of(cls, rule: str, statuses: Iterable[ProcessStatus]) -> RuleStatus:
         """Group statuses by their cause."""
-        groups: dict[tuple[str, str], list[str]] = {}
-        for process, cause, detail in sorted(set(statuses)):
-            groups.setdefault((cause, detail), []).extend(filter(None, [process]))
-        enforcing = tuple(groups.pop(("", ""), ()))
-        found = [Shortfall(cause, tuple(each), detail) for (cause, detail), each in groups.items()]
+        groups: dict[tuple[str, ...], list[str]] = {}
+        for process, *why in sorted(set(statuses)):
+            groups.setdefault(tuple(why), []).extend(filter(None, [process]))
+        enforcing = tuple(groups.pop(("", "", ""), ()))
+        found = [Shortfall(cause, tuple(each), *more) for (cause, *more), each in groups.items()]
         # The absence of processes is worth a mention only if nothing else is known.
         present = [each for each in found if not CAUSES[each.cause].is_idle]
         return cls(rule, enforcing, tuple(present if present or enforcing else found[:1]))

@@ -19,12 +19,12 @@ from ssgovern.capabilities.rules.enforcement.judging import (
     sentinel_items,
     without_ejection,
 )
-from ssgovern.capabilities.rules.enforcement.of_sentinel import has_sentinel
 from ssgovern.capabilities.rules.enforcement.status import ProcessStatus, RuleStatus
 from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import JavaName
+from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -224,9 +224,8 @@ class RuleSurvey:
         evidence = replace(evidence, readers=readers)
         if key.group != DEFAULT_GROUP and (evidence.is_dubbo or any(readers.values())):
             evidence = replace(evidence, withheld=await self._withheld(evidence, names))
-        has_paths = any(each.at == "callee" and each.match.path for each in evidence.rules.limits)
-        if has_paths and has_sentinel(key.service, evidence):
-            evidence = replace(evidence, resources=await self._resources(key.service))
+        if any(readers.values()):
+            evidence = replace(evidence, resources=await self._resources(evidence))
         return evidence
 
     async def _withheld(
@@ -238,8 +237,9 @@ class RuleSurvey:
             return {}
         if not evidence.instances:
             return dict.fromkeys(titles, ProcessStatus("", "absent-from-group"))
-        keys = (each.key for each in await self._registry.services(service))
-        if others := [e for e in keys if e.service == service and e.group != group]:
+        keys = [e.key for e in await self._registry.services(service) if e.service == service]
+        if await has_namesake(self._registry, keys):
+            others = [each for each in keys if each.group != group]
             where = ", ".join(e.group for e in others if self._may_read(e)) or "another group"
             return dict.fromkeys(titles, ProcessStatus("", "several-groups", where))
         return {
@@ -248,18 +248,22 @@ class RuleSurvey:
             if is_dormant(group, name, version.labels)
         }
 
-    async def _resources(self, service: str) -> set[str]:
-        """Return the resources that a service's Sentinel has reported, or none if unknown."""
-        try:
+    async def _resources(self, evidence: ServiceEvidence) -> dict[str, dict[str, int]]:
+        """Return what Sentinel has counted of the calls to a service, as far as that is known."""
+        found: dict[str, dict[str, int]] = {}
+        with suppress(SsGovernError, TimeoutError):
             async with asyncio.timeout(self._patience_s / 2):
-                answer = await self._ask_telemetry("rules", service=service, since="24h")
-        except (SsGovernError, TimeoutError):
-            return set()
-        counts = json.loads(answer.answer_json)["counts"]
-        return {each["resource"] for each in counts if each["counted_by"] == service}
+                answer = await self._ask_telemetry(
+                    "rules", service=evidence.service, since="24h", top=10_000
+                )
+            for each in json.loads(answer.answer_json)["counts"]:
+                if each["resource"]:
+                    refused = sum(point[2] for point in each["points"])
+                    found.setdefault(each["counted_by"], {})[each["resource"]] = refused
+        return found
 
     async def _ask_telemetry(
-        self, kind: str, **fields: str
+        self, kind: str, **fields: object
     ) -> telemetry_pb2.TelemetryQueryResponse:
         query = json.dumps({"namespace": self._registry.namespace, **fields}).encode()
         request = telemetry_pb2.TelemetryQueryRequest(kind=kind, query_json=query)

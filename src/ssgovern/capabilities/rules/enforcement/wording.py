@@ -336,3 +336,12 @@ CAUSES = {
         "unknown", Text("not all processes were checked: {detail}", "未能检查所有进程：{detail}")
     ),
 }
+
+
+OTHER_NAMES = Text(
+    "Sentinel has reported calls to {names}. If you mean one of them, use it as the rule's `path`,"
+    " or as its `name` for a Dubbo method or a Feign call",
+    "Sentinel 上报过对 {names} 的调用。如果指的是其中之一，请把它写作规则的 `path`；"
+    "对于 Dubbo 方法或 Feign 调用，请写作规则的 `name`",
+)
+"""The remedy for a rule whose resource is not among those that Sentinel has reported."""

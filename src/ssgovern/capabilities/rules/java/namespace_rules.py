@@ -1,19 +1,20 @@
 """Combines the rules of a namespace's groups for Sentinel and Dubbo, whose items name no group.
 
 Invariant: the default group's rules always apply. Another group's rules apply to a service only if
-it registers in that group alone, so that one team's rule never reaches another team's instances.
+it registers there and has no namesake, so that one team's rule does not reach another's instances.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import RuleBook
+from ssgovern.capabilities.rules.java.namesakes import GroupPresence, is_one_service
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.client.registry import Registry
@@ -35,10 +36,12 @@ class NamespaceRules:
         self.provider_groups: list[str] = []
         """The groups that may have providers of Dubbo's interfaces."""
         self._registry = registry
-        self._services: set[tuple[str, str]] = set()
-        """The name and group of each service that has instances."""
-        self._homes: dict[str, str] = {}
-        """The group of each service that gets rules from outside the default group."""
+        self._services: dict[tuple[str, str], GroupPresence] = {}
+        """Each service that has instances, by its name and group."""
+        self._revisions: dict[tuple[str, str], int] = {}
+        """The revisions of the services whose instances were read."""
+        self._homes: dict[str, set[str]] = {}
+        """The groups of each service that gets rules from outside the default group."""
         self._due_s: float | None = None
         self._loading = asyncio.Lock()
         self._combined: tuple[object, RuleBook] | None = None
@@ -59,10 +62,11 @@ class NamespaceRules:
                 _logger.warning("the groups of Java services in %s are stale: %s", namespace, error)
 
     async def _list(self) -> None:
-        services = {(each.service, each.group) for each in await self._registry.services()}
-        if groups := {*(group for _, group in services), *self._homes.values()} - {DEFAULT_GROUP}:
+        listed = {(e.service, e.group): e.revision for e in await self._registry.services()}
+        if groups := {group for _, group in listed}.union(*self._homes.values()) - {DEFAULT_GROUP}:
             groups &= {*await self._registry.configuration.groups()}
-        of_dubbo = (group for name, group in services if name.startswith(dubbo.PROVIDERS))
+        of_dubbo = {group for name, group in listed if name.startswith(dubbo.PROVIDERS)}
+        services, self._revisions = await self._presences(listed, of_dubbo) if groups else ({}, {})
         before = self.rule_groups, self.provider_groups
         after = sorted(groups), sorted({DEFAULT_GROUP, *of_dubbo})
         if before != after or (groups and services != self._services):
@@ -70,36 +74,68 @@ class NamespaceRules:
             self._services, self._combined = services, None
             for listener in self.listeners if self._due_s is not None else ():
                 listener()
-        self._due_s = asyncio.get_running_loop().time() + len(services) / _SERVICES_PER_S
+        self._due_s = asyncio.get_running_loop().time() + len(listed) / _SERVICES_PER_S
+
+    async def _presences(
+        self, listed: Mapping[tuple[str, str], int], of_dubbo: set[str]
+    ) -> tuple[dict[tuple[str, str], GroupPresence], dict[tuple[str, str], int]]:
+        """Read the changed services that may have a namesake; return them with their revisions."""
+        counts = Counter(name for name, _ in listed)
+        services, revisions = dict.fromkeys(listed, GroupPresence()), {}
+        for (name, group), revision in listed.items():
+            is_interface = name.startswith((dubbo.PROVIDERS, "consumers:"))
+            if not is_interface and (counts[name] > 1 or of_dubbo - {group}):
+                known = self._services.get((name, group))
+                if known is None or self._revisions.get((name, group)) != revision:
+                    known = GroupPresence.of(await self._registry.get(name, group=group))
+                services[name, group], revisions[name, group] = known, revision
+        return services, revisions
 
     def combine(
-        self, books: Mapping[str, RuleBook], providing: set[tuple[str, str]], now_s: float
+        self, books: Mapping[str, RuleBook], providing: set[tuple[str, str, str]], now_s: float
     ) -> RuleBook:
         """Return one book for those of all groups.
 
-        `providing` has the name and group of each application with a provider, because Dubbo may
-        register only its interfaces.
+        `providing` has the application, group and host of each provider, because Dubbo may register
+        only its interfaces.
         """
         if self._combined is None or self._combined[0] != (books, providing):
-            registered: defaultdict[str, set[str]] = defaultdict(set)
-            for service, group in sorted(self._services | providing):
-                registered[service].add(group)
-            # A service keeps its rules between its last instance and the next one.
-            for service, group in self._homes.items():
-                registered.setdefault(service, {group})
+            groups = self._groups_of_services(providing)
             own = [
                 each
                 for group, book in books.items()
                 for each in book.documents
-                if group != DEFAULT_GROUP and registered[each.service] == {group}
+                if group != DEFAULT_GROUP and group in groups.get(each.service, ())
             ]
-            self._homes = {each.service: min(registered[each.service]) for each in own}
+            self._homes = {each.service: groups[each.service] for each in own}
             shared = (
                 _after(each, own) if each.service in self._homes else each
                 for each in books[DEFAULT_GROUP].documents
             )
             self._combined = (books, providing), RuleBook([*own, *shared], now_s)
         return self._combined[1]
+
+    def _groups_of_services(self, providing: set[tuple[str, str, str]]) -> dict[str, set[str]]:
+        """Return the groups whose rules each service gets, and log the rules that lapse."""
+        registered: defaultdict[str, dict[str, GroupPresence]] = defaultdict(dict)
+        for (service, group), presence in self._services.items():
+            registered[service][group] = presence
+        for service, group, host in providing:
+            hosts, is_dubbo_only = registered[service].get(group, (frozenset(), True))
+            registered[service][group] = GroupPresence(hosts | {host}, is_dubbo_only)
+        groups = {name: {*each} for name, each in registered.items() if is_one_service(each)}
+        for service, homes in self._homes.items():
+            # A service keeps its rules between its last instance and the next one, also while only
+            # one of its two registrations exists.
+            if len(present := registered[service]) <= 1 and present.keys() <= homes:
+                groups[service] = homes
+            elif service not in groups:
+                _logger.warning(
+                    "Sentinel and Dubbo no longer get the rules of %s/%s from its own group,"
+                    " because that name now registers in the groups %s: rename one service",
+                    *(self._registry.namespace, service, ", ".join(sorted(present))),
+                )
+        return groups
 
 
 def _after(document: RuleDocument, own: Iterable[RuleDocument]) -> RuleDocument:

@@ -218,7 +218,9 @@ class JavaItems:
         if len(books) == 1:
             return books[DEFAULT_GROUP]
         providers = await self._all_providers(item)
-        providing = {(name, group) for group, e in providers.items() for name in e.applications()}
+        providing = {
+            (name, group, host) for group, e in providers.items() for name, host in e.hosts()
+        }
         return namespace.combine(books, providing, self._wall_ms() / 1000.0)
 
     async def _all_providers(self, item: JavaItem) -> dict[str, DubboProviders]:

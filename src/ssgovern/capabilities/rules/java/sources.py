@@ -66,15 +66,23 @@ class DubboProviders(RuleSource[model_pb2.Instance]):
 
     def applications(self) -> set[str]:
         """Return the applications that the providers name; "" for a provider that names none."""
-        return {name for names in self.by_service().values() for name in names}
+        return {name for name, _ in self.hosts()}
+
+    def hosts(self) -> set[tuple[str, str]]:
+        """Return the application and the host of each provider."""
+        return {pair for pairs in self._providers().values() for pair in pairs}
 
     def by_service(self) -> dict[str, frozenset[str]]:
         """Return the applications of each service that has providers."""
+        providers = self._providers().items()
+        return {service: frozenset(name for name, _ in pairs) for service, pairs in providers}
+
+    def _providers(self) -> dict[str, frozenset[tuple[str, str]]]:
         found = {}
         for copy in () if self._topic is None else self._topic.copies():
             if DubboProviders not in copy.rendered:
-                names = (each.metadata.get("application", "") for each in copy.messages())
-                copy.rendered[DubboProviders] = frozenset(names)
+                pairs = ((e.metadata.get("application", ""), e.host) for e in copy.messages())
+                copy.rendered[DubboProviders] = frozenset(pairs)
             found[copy.key.service] = copy.rendered[DubboProviders]
         return found
 

@@ -9,10 +9,12 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import httpx
+import pytest
 from support.foreign import GUARDED, Served
 from support.nacos_clients import with_nacos
 
 import ssgovern
+from ssgovern.capabilities.rules.doctor import withheld
 from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
 )
@@ -142,7 +144,9 @@ def test_a_node_is_named_for_the_callers_on_its_ports(tmp_path: Path) -> None:
     with_nacos(tmp_path, body)
 
 
-def test_a_service_gets_the_rules_of_its_only_group_and_of_the_default_one(tmp_path: Path) -> None:
+def test_a_service_gets_the_rules_of_its_only_group_and_of_the_default_one(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """Another team's rules never apply, and the status reports a name that is in two groups."""
 
     async def body(served: Served) -> None:
@@ -161,6 +165,39 @@ def test_a_service_gets_the_rules_of_its_only_group_and_of_the_default_one(tmp_p
         assert await sentinel.changed() == [{"qps": 1}]
         [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
         assert "also registers in other" in str(status.shortfalls[0])
+        notices = {each.subject: each.detail async for each in withheld(registry, 0)}
+        assert notices["orders in default/shop"] == "orders.limit#1"
+        assert "no longer get the rules of default/orders" in caplog.text
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("service", "group", "host", "is_same"),
+    [
+        ("orders", "DUBBO_GROUP", "10.0.0.2", True),
+        ("orders", "default", "10.0.0.1", True),
+        ("providers:a.B::", "default", "10.0.0.1", True),
+        ("orders", "other", "10.0.0.2", False),
+        ("providers:a.B::", "other", "10.0.0.2", False),
+    ],
+)
+def test_a_dubbo_registration_of_the_same_process_is_no_namesake(
+    tmp_path: Path, service: str, group: str, host: str, *, is_same: bool
+) -> None:
+    """Regression: a limit vanished when its service also registered in `DUBBO_GROUP`."""
+
+    async def body(served: Served) -> None:
+        registry = served.registry
+        await registry.configuration.publish(LIMITS, limit(2), group="shop")
+        await registry.register("orders", group="shop", host="10.0.0.1", port=8080)
+        metadata = {"dubbo.metadata.revision": "1f0c", "application": "orders"}
+        await registry.register(service, group=group, host=host, port=20880, metadata=metadata)
+        response = await Listener(served, "orders-system-rules", "SENTINEL_GROUP").get()
+        assert (response.is_success and response.json()) == (is_same and [{"qps": 2}])
+        if is_same:
+            [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
+            assert "several-groups" not in {each.cause for each in status.shortfalls}
 
     with_nacos(tmp_path, body)
 

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 
-from ssgovern.capabilities.rules.doctor import documents, no_gateway
+from ssgovern.capabilities.rules.doctor import documents, no_gateway, withheld
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.findings.open_findings import OpenFinding
 from ssgovern.capabilities.telemetry.alarms.findings.outages import check_outage
@@ -38,7 +38,7 @@ _OUTAGE_S = 300
 """How long a past outage stays a finding, so that a receiver that was down too still gets it."""
 _CHECK_S = 15.0
 _LIST_EVERY_ROUNDS = 6
-"""Listing the gateways' entries reads all namespaces, so it is not done in every round."""
+"""Listing the rules reads all namespaces, so it is not done in every round."""
 _NAMESPACES_MAX = 100
 _WHILE_CHANGING = ("settings-differ", "secrets-differ")
 """Every rolling change of the nodes' settings passes through these."""
@@ -51,6 +51,8 @@ class ClusterSurvey:
         self._context = context
         self._rounds = 0
         self._entries: list[tuple[str, str, DocumentName]] = []
+        self._withheld: list[Finding] = []
+        self._rounds_of_rules = 0
         self._silent: set[int] = set()
         self._findings: dict[str, list[Finding]] = {}
 
@@ -63,6 +65,7 @@ class ClusterSurvey:
             group.create_task(self._run("storage", self._storage))
             group.create_task(self._run("alarms", self._alarms))
             group.create_task(self._run("gateways", self._gateways))
+            group.create_task(self._run("rules", self._rules))
         return self._findings
 
     def is_unchecked(self, finding: OpenFinding) -> bool:
@@ -140,6 +143,17 @@ class ClusterSurvey:
             # The entries may have been deleted together with their gateway.
             self._rounds = 0
         return findings
+
+    async def _rules(self) -> list[Finding]:
+        cluster, now_ms = self._context.cluster, self._context.runtime.wall_ms()
+        if self._rounds_of_rules % _LIST_EVERY_ROUNDS == 0:
+            self._withheld = [
+                finding
+                for namespace in await namespaces_of(await cluster.registry())
+                async for finding in withheld(await cluster.registry(namespace), now_ms)
+            ]
+        self._rounds_of_rules += 1
+        return self._withheld
 
 
 def for_people(findings: list[Finding]) -> Iterator[Finding]:

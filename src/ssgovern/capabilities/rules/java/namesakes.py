@@ -1,0 +1,49 @@
+"""Decides whether a name that registers in several groups is one service or several.
+
+Sentinel and Dubbo ask for rules by name alone, so the rules of one group would reach a namesake in
+another. But a process with Spring Cloud and Dubbo registers twice, and often in two groups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from ssgovern.model import Instance, ServiceKey
+from ssgovern.model.instance import is_of_dubbo
+from ssgovern.sdk.client.registry import Registry
+
+
+class GroupPresence(NamedTuple):
+    """The instances of one name in one group."""
+
+    hosts: frozenset[str] = frozenset()
+    is_dubbo_only: bool = False
+
+    @classmethod
+    def of(cls, instances: Iterable[Instance]) -> GroupPresence:
+        """Summarize some instances."""
+        listed = list(instances)
+        hosts = frozenset(each.host for each in listed)
+        return cls(hosts, all(is_of_dubbo(each.metadata) for each in listed))
+
+
+def is_one_service(by_group: Mapping[str, GroupPresence]) -> bool:
+    """Whether all groups but one have only Dubbo's registrations of that one's processes.
+
+    A shared host shows that, and so does a group that is named after Dubbo.
+    """
+    own = [each for each in by_group.values() if not each.is_dubbo_only]
+    if len(own) != 1:
+        return len(by_group) <= 1
+    return all(
+        "dubbo" in group.lower() or each is own[0] or not each.hosts.isdisjoint(own[0].hosts)
+        for group, each in by_group.items()
+    )
+
+
+async def has_namesake(registry: Registry, keys: Sequence[ServiceKey]) -> bool:
+    """Whether the services of one name in several groups are different services."""
+    return len(keys) > 1 and not is_one_service(
+        {e.group: GroupPresence.of(await registry.get(e.service, group=e.group)) for e in keys}
+    )
