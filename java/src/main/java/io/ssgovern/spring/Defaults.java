@@ -26,6 +26,8 @@ final class Defaults implements BeanFactoryPostProcessor {
     Map<String, Object> defaults = new HashMap<>();
     // Before Boot 3.4, the web server cuts off the calls that are under way after a drain.
     defaults.put("server.shutdown", "graceful");
+    // The list of services needs a node, for which a health check must not wait.
+    defaults.put("spring.cloud.discovery.client.health-indicator.use-services-query", false);
     // Under Spring 5, a listener such as Ejections makes WebClient fail on a status without a
     // name. But a listener of the application's own may read the named status.
     if (Stream.of(beans.getBeanNamesForType(LoadBalancerLifecycle.class, true, false))

@@ -39,7 +39,11 @@ final class Discovery implements DiscoveryClient {
         .collect(Collectors.toList());
   }
 
-  /** Returns the last names while no node answers, so that the application stays healthy. */
+  /** Actuator's health check. The application works without nodes, so this asks none. */
+  @Override
+  public void probe() {}
+
+  /** Returns the last names while no node answers. */
   @Override
   public List<String> getServices() {
     return follower.names();

@@ -159,7 +159,7 @@ final class Follower implements AutoCloseable {
     }
   }
 
-  /** Returns the names of all services. Actuator's health check must not wait for absent nodes. */
+  /** Returns the names of all services. Does not wait for nodes that are known to be absent. */
   List<String> names() {
     return isCutOff ? catalog.last() : catalog.fetch();
   }

@@ -29,7 +29,8 @@ import org.springframework.util.ReflectionUtils;
 /**
  * Derives Sentinel's data sources and dashboard from the starter's settings.
  *
- * <p>The token goes only to the hosts of the nodes, and only with TLS if the starter uses TLS.
+ * <p>The token goes only to the hosts of the nodes, and only with verified TLS if the starter uses
+ * TLS. It is in none of the derived settings.
  */
 final class SentinelSetup {
   private static final String PREFIX = "spring.cloud.sentinel.";
@@ -37,7 +38,8 @@ final class SentinelSetup {
   private static final String GROUP = "SENTINEL_GROUP";
   private static final String DASHBOARD = "csp.sentinel.dashboard.server";
   private static final String PROJECT = "project.name";
-  private static final String NACOS_TLS = "nacos.remote.client.rpc.tls.enable";
+  private static final String NACOS_TLS = SentinelLogin.TLS + "enable";
+  private static final String HEALTH = "management.health.sentinel.enabled";
 
   /** Each type of rule, with the class and method that return the rules in force. */
   private static final String[][] TYPES = {
@@ -51,6 +53,7 @@ final class SentinelSetup {
 
   final Map<String, Object> derived = new LinkedHashMap<>();
   final List<String> warnings = new ArrayList<>();
+  final SentinelLogin login = new SentinelLogin();
 
   /** The row of TYPES for each item that a derived data source reads. */
   private final Map<String, String[]> items = new LinkedHashMap<>();
@@ -78,6 +81,12 @@ final class SentinelSetup {
       deriveDashboard();
       deriveSources(hasClass);
     }
+    if (!items.isEmpty()) {
+      deriveLogin();
+    }
+    if (!derived.isEmpty()) {
+      deriveHealth();
+    }
   }
 
   void addTo(ConfigurableApplicationContext context) {
@@ -88,6 +97,7 @@ final class SentinelSetup {
       System.setProperty(DASHBOARD, (String) derived.get(PREFIX + "transport.dashboard"));
       System.getProperties().putIfAbsent(PROJECT, environment.getProperty(PROJECT, service));
     }
+    context.getBeanFactory().addBeanPostProcessor(login);
     SmartInitializingSingleton check =
         () -> {
           checkRulesInCode();
@@ -157,12 +167,42 @@ final class SentinelSetup {
     derived.put(source + "group-id", GROUP);
     derived.put(source + "data-id", item);
     derived.put(source + "rule-type", type);
+    login.addSource("ssgovern-" + type);
+  }
+
+  private void deriveLogin() {
     String token =
         SsGovernAutoConfiguration.or(settings.token(), environment, "SS_GOVERN_TOKEN").trim();
+    if (environment.getProperty(NACOS_TLS, Boolean.class, false)) {
+      if (!login.verify(settings, environment)) {
+        warnings.add(
+            "Sentinel cannot verify the nodes, so it gets no token, and no rules that need one:"
+                + " pass -D"
+                + SentinelLogin.CA
+                + "=file:ca.pem");
+        return;
+      } else if (environment.getProperty(SentinelLogin.TLS + "trustAll", Boolean.class, true)) {
+        warnings.add(
+            "Nacos clients other than Sentinel's may accept any certificate: pass -D"
+                + SentinelLogin.TLS
+                + "trustAll=false and -D"
+                + SentinelLogin.CA
+                + "=file:ca.pem");
+      }
+    }
     if (!token.isEmpty()) {
       // Nacos's client sends a password without TLS, but an access key with it.
-      derived.put(source + (hasTls ? "access-key" : "password"), token);
-      derived.put(source + (hasTls ? "secret-key" : "username"), service);
+      login.client.setProperty(hasTls ? "accessKey" : "password", token);
+      login.client.setProperty(hasTls ? "secretKey" : "username", service);
+    }
+  }
+
+  /** Sentinel's health indicator calls the dashboard and every data source in each check. */
+  private void deriveHealth() {
+    // Boot refuses to start if a health group names an indicator that is off.
+    if (Leftovers.namesUnder(environment, "management.endpoint.health.group").stream()
+        .noneMatch(each -> text(each).matches(".*\\bsentinel\\b.*"))) {
+      derived.put(HEALTH, "false");
     }
   }
 

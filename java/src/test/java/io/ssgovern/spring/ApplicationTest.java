@@ -160,10 +160,10 @@ class ApplicationTest extends Fixture {
   }
 
   @Test
-  void healthCheckAsksNoNodeDuringAnOutage() throws InterruptedException {
-    failures.put("", 503);
+  void healthCheckAsksNoNode() {
     start();
-    waitUntil(() -> context.getBean(Follower.class).isCutOff);
+    String query = "spring.cloud.discovery.client.health-indicator.use-services-query";
+    assertEquals("false", context.getEnvironment().getProperty(query));
     context.getBean(Discovery.class).probe();
     assertEquals(0, sent("GET").size());
   }

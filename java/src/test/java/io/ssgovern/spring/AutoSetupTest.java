@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.Map;
+import java.util.Properties;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -18,6 +19,7 @@ class AutoSetupTest extends Fixture {
   private static final String SOURCES = "spring.cloud.sentinel.datasource.";
   private static final String FLOW = SOURCES + "ssgovern-flow.nacos.";
   private static final String DASHBOARD = "spring.cloud.sentinel.transport.dashboard";
+  private static final String NACOS_TLS = SentinelLogin.TLS + "enable";
 
   @Test
   void oldSettingsAreAdoptedUnlessTheyHaveSuccessors() {
@@ -71,9 +73,11 @@ class AutoSetupTest extends Fixture {
   @ParameterizedTest
   @CsvSource({"node:18848,node:18848", "old-nacos:18848,node:8848"})
   void sentinelSendsTheTokenOnlyToNodes(String ofConfiguration, String expected) {
-    Map<String, Object> derived = setup("spring.cloud.nacos.server-addr", ofConfiguration).derived;
+    SentinelSetup setup = setup("spring.cloud.nacos.server-addr", ofConfiguration);
+    Map<String, Object> derived = setup.derived;
     assertEquals(expected, derived.get(FLOW + "server-addr"));
-    assertEquals("secret", derived.get(FLOW + "password"));
+    assertEquals("secret", setup.login.client.get("password"));
+    assertFalse(derived.containsValue("secret"));
     assertEquals("web-flow-rules", derived.get(FLOW + "data-id"));
     assertEquals("node:8858", derived.get(DASHBOARD));
   }
@@ -97,12 +101,47 @@ class AutoSetupTest extends Fixture {
   @Test
   void withTlsTheTokenIsNeverSentInClear() {
     SentinelSetup plain = setup("ssgovern.tls-ca", "ca.pem");
-    assertFalse(plain.derived.containsValue("secret"));
+    assertFalse(plain.login.client.containsValue("secret"));
     assertEquals(1, plain.warnings.size());
-    Map<String, Object> derived =
-        setup("ssgovern.tls-ca", "ca.pem", "nacos.remote.client.rpc.tls.enable", true).derived;
-    assertNull(derived.get(FLOW + "password"));
-    assertEquals("secret", derived.get(FLOW + "access-key"));
+    Properties client = setup("ssgovern.tls-ca", "ca.pem", NACOS_TLS, true).login.client;
+    assertNull(client.get("password"));
+    assertEquals("secret", client.get("accessKey"));
+    assertEquals("true", client.get(NACOS_TLS));
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "ssgovern.tls-ca,/ca.pem,file:/ca.pem",
+    "ssgovern.ssl-bundle,myNodes,file:/bundle.pem",
+    "ssgovern.ssl-bundle,keyStore,",
+    SentinelLogin.CA + ",file:own.pem,file:own.pem",
+    "other,,"
+  })
+  void onlyClientThatVerifiesGetsTheToken(String name, String value, String authority) {
+    SentinelSetup setup =
+        setup(
+            name,
+            value,
+            "ssgovern.server",
+            "https://node",
+            "spring.ssl.bundle.pem.myNodes.truststore.certificate",
+            "file:/bundle.pem",
+            NACOS_TLS,
+            true,
+            SentinelLogin.TLS + "trustAll",
+            true);
+    Properties client = setup.login.client;
+    assertEquals(authority, client.get(SentinelLogin.CA));
+    assertEquals(authority != null, "false".equals(client.get(SentinelLogin.TLS + "trustAll")));
+    assertEquals(authority != null, client.containsValue("secret"));
+    assertEquals(authority == null, setup.warnings.toString().contains("gets no token"));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"db,false", "'db,sentinel',"})
+  void sentinelsHealthIndicatorIsOffUnlessGroupNamesIt(String members, String expected) {
+    SentinelSetup setup = setup("management.endpoint.health.group.deep.include", members);
+    assertEquals(expected, setup.derived.get("management.health.sentinel.enabled"));
   }
 
   @ParameterizedTest
