@@ -16,7 +16,7 @@ from ssgovern.errors import ConfigError
 from ssgovern.server.node.config.keys import LogConfig
 from ssgovern.server.node.logs import set_up_logs
 
-log = logging.getLogger("ssgovern.server.node.test")
+log = logging.getLogger("ssgovern.node.test")
 
 
 class Terminal(io.StringIO):

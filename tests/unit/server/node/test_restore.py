@@ -37,7 +37,7 @@ from ssgovern.server.node.offline.backup_access import latest_of, read_access
 from ssgovern.server.node.offline.restore import restore_backup
 from ssgovern.sim.world.disk import PowerCut
 
-GOLDEN = Path(__file__).parents[2] / "storage/golden"
+GOLDEN = Path(__file__).parents[2] / "core/storage/golden"
 NEW = "/new"
 BACKUPS = "/backups"
 NAME = "b.ssgb"
