@@ -16,8 +16,8 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-APPLY_VERSION = 6
-"""The newest supported apply version; see `Record.apply_version`."""
+APPLY_VERSION = 7
+"""The newest supported apply version; see `Record.apply_version`. 7 applies entries as 6 does."""
 APPLY_VERSION_WITH_CHECKS = 2
 """The first apply version that supports health checks.
 

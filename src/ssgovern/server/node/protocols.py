@@ -45,6 +45,8 @@ log = logging.getLogger("ssgovern.node")
 
 _FORMAT_OF_KEYS = 4
 """The first format of a cluster in which every node verifies tickets with a key."""
+_FORMAT_OF_SEALED_TOKENS = 8
+"""The first format of a cluster in which every node opens sealed tokens."""
 _ISSUED_OLDER_TICKETS = "nacos"
 """The only port that gave out tickets in version 0.2, and so the only one that accepts them."""
 
@@ -149,7 +151,13 @@ def _context(
     backend = _PortBackend(node, node.cluster_client, runtime)
     roles = config.protocols[name].anonymous_roles
     accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
-    tickets = Tickets(node.access, runtime.wall_ms, keys.current, accepted)
+    tickets = Tickets(
+        node.access,
+        runtime.wall_ms,
+        keys.current,
+        accepted,
+        lambda: node.metadata.state.settings.format_version >= _FORMAT_OF_SEALED_TOKENS,
+    )
     tls = None
     if (own := node.tls) is not None:
         files = config.tls

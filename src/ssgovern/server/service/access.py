@@ -256,9 +256,8 @@ class Access:
         if id_ == INTERNAL:
             return self._authenticate_node(token, session_id, nonce)
         known = self.state.tokens.get(id_)
-        expected = self._admin_tokens.get(id_, _UNKNOWN_HASH if known is None else known.hash)
         # Compare even for an unknown token, so that timing does not reveal which ids exist.
-        if not hmac.compare_digest(expected, token_hash(secret)):
+        if not hmac.compare_digest(self.hash_of_token(id_), token_hash(secret)):
             raise self.refusal(_BAD_TOKEN)
         if id_ in self._admin_tokens:
             return self._principal(f"token {id_}", f"config:{id_}")
@@ -269,6 +268,11 @@ class Access:
         principal = self._principal(f"token {id_}{owner}", f"{TOKEN}{id_}")
         self.uses.note(id_)
         return principal
+
+    def hash_of_token(self, id_: str) -> bytes:
+        """Return the hash of a token's secret. An unknown id has a hash that no secret matches."""
+        known = self.state.tokens.get(id_)
+        return self._admin_tokens.get(id_, _UNKNOWN_HASH if known is None else known.hash)
 
     def refusal(self, reason: str) -> UnauthenticatedError | UnavailableError:
         """Return the error with which to reject unknown credentials.

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ssgovern.errors import OverloadedError, TooManyAttemptsError, UnauthenticatedError
 from ssgovern.runtime import Runtime
-from ssgovern.server.api.foreign.tickets import TICKET_PREFIX, Tickets
+from ssgovern.server.api.foreign.tickets import SEALED_PREFIX, TICKET_PREFIX, Tickets
 from ssgovern.server.api.http.port.attempts import Attempts
 from ssgovern.server.api.http.port.auth import PasswordVerifier
 from ssgovern.server.service.access import TOKEN_PREFIX, Access, Principal, wrong_login
@@ -76,6 +76,8 @@ class Callers:
             return Caller(None, address)
         if token.startswith(TICKET_PREFIX):
             return Caller(access.user(self._tickets.user_of(token)), address)
+        if token.startswith(SEALED_PREFIX):
+            token = self._tickets.token_of(token)
         if token:
             return Caller(access.authenticate(token), address)
         if self._anonymous_roles:
@@ -150,7 +152,9 @@ class Callers:
                 self._note_failed_login(address, error.message)
             raise
         self._failed_logins.pop(address, None)
-        return password if _is_token(password) else self._tickets.issue(user, ttl_ms)
+        if _is_token(password):
+            return self._tickets.seal(password, ttl_ms)
+        return self._tickets.issue(user, ttl_ms)
 
     def _has_failed_login(self, address: str) -> bool:
         oldest_ms = self._runtime.wall_ms() - _FAILED_LOGIN_MS

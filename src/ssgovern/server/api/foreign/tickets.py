@@ -3,11 +3,16 @@
 A ticket has one signature for each key that was current when it was issued. The caller supplies the
 keys. Invariants: a signature covers the user's password hash, so a new password ends all tickets;
 no ticket is valid for longer than `LIFE_MS_MAX`, whatever it claims.
+
+A login with a token gets a sealed token, `ssk.ID.UNTIL_MS.SECRET`, because Nacos's clients log
+their ticket. The secret is encrypted with its own hash, so every node that knows the token can open
+it, also after a restore. The hash alone, which backups contain, cannot make one.
 """
 
 from __future__ import annotations
 
 import hmac
+import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -15,9 +20,10 @@ from functools import lru_cache
 from ssgovern import limits
 from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import UnauthenticatedError
-from ssgovern.server.service.access import Access
+from ssgovern.server.service.access import TOKEN_PREFIX, Access, token_hash
 
 TICKET_PREFIX = "sst."
+SEALED_PREFIX = "ssk."
 LIFE_MS = 5 * 3_600_000
 """The life of a ticket, as in Nacos."""
 LIFE_MS_MAX = LIFE_MS + 600_000
@@ -26,6 +32,11 @@ NO_KEY = b""
 """Stands for the signature of version 0.2, which anybody who holds a backup can compute."""
 
 _INVALID = "the log-in has expired or is not valid here: log in again"
+_TOKEN = re.compile(rf"{TOKEN_PREFIX}_([0-9a-f]{{1,64}})_([0-9a-f]{{64}})")
+_SEALED = re.compile(
+    rf"(?P<claim>{re.escape(SEALED_PREFIX)}(?P<id>[0-9a-f]{{1,64}})\.(?P<until_ms>[0-9]{{1,16}}))"
+    r"\.(?P<secret>[0-9a-f]{64})"
+)
 
 Keys = Callable[[], Sequence[bytes]]
 
@@ -34,8 +45,15 @@ class Tickets:
     """The tickets of one port."""
 
     def __init__(
-        self, access: Access, wall_ms: Callable[[], int], current: Keys, accepted: Keys
+        self,
+        access: Access,
+        wall_ms: Callable[[], int],
+        current: Keys,
+        accepted: Keys,
+        can_seal: Callable[[], bool] = lambda: True,
     ) -> None:
+        """`can_seal` returns whether every node of the cluster can open a sealed token."""
+        self._can_seal = can_seal
         self._access = access
         self._wall_ms = wall_ms
         self._current = current
@@ -72,6 +90,33 @@ class Tickets:
         if not (is_signed and has_password and 0 < left_ms <= LIFE_MS_MAX):
             raise self._access.refusal(_INVALID)
         return user
+
+    def seal(self, token: str, ttl_ms: int) -> str:
+        """Return a ticket that stands for a token, or the token itself if it cannot be sealed."""
+        parts = _TOKEN.fullmatch(token)
+        if parts is None or not self._can_seal():
+            return token
+        id_, secret = parts.groups()
+        claim = f"{SEALED_PREFIX}{id_}.{self._wall_ms() + ttl_ms}"
+        return f"{claim}.{_masked(secret, token_hash(secret), claim)}"
+
+    def token_of(self, ticket: str) -> str:
+        """Open a sealed token. A forged one gives a wrong token, so authenticate the result.
+
+        Raises UnauthenticatedError.
+        """
+        parts = _SEALED.fullmatch(ticket)
+        if parts is None or not 0 < int(parts["until_ms"]) - self._wall_ms() <= LIFE_MS_MAX:
+            raise UnauthenticatedError(_INVALID)
+        hashed = self._access.hash_of_token(parts["id"])
+        return f"{TOKEN_PREFIX}_{parts['id']}_{_masked(parts['secret'], hashed, parts['claim'])}"
+
+
+@lru_cache(maxsize=8192)
+def _masked(secret: str, hashed: bytes, claim: str) -> str:
+    """Encrypt or decrypt a secret. The mask depends on the claim, so its end cannot be changed."""
+    mask = hmac.digest(hashed, claim.encode(), "sha256")
+    return f"{int(secret, 16) ^ int.from_bytes(mask):064x}"
 
 
 @lru_cache(maxsize=8192)

@@ -19,7 +19,7 @@ from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
-from ssgovern.server.service.access import Access
+from ssgovern.server.service.access import Access, new_token
 from ssgovern.sim.world.disk import DiskImage, SimDisk
 
 HASH = "$argon2id$of ann"
@@ -84,6 +84,40 @@ def test_a_ticket_survives_a_restart_and_then_expires(secrets: tuple[bytes, ...]
     assert node.accepts(ticket)
     node.wait(1)
     assert not node.accepts(ticket)
+
+
+def test_a_sealed_token_needs_no_key_and_cannot_be_extended() -> None:
+    """Any node that knows the token opens it until its end; a changed ticket opens wrongly."""
+    token, now_ms = new_token(lambda count: b"\x07" * count), 1_000_000
+    access = Access(lambda: now_ms, admin_tokens={token.id: token.hash})
+    tickets = Tickets(access, lambda: now_ms, list, list)
+    ticket = tickets.seal(token.text, 1000)
+    assert token.text[-16:] not in ticket
+    assert tickets.token_of(ticket) == token.text
+    assert tickets.token_of(ticket.replace(".1001000.", ".1002000.")) != token.text
+    now_ms += 1000
+    for wrong in (ticket, tickets.seal(token.text, LIFE_MS_MAX + 1), "ssk.", f"ssk.é.{ticket}"):
+        with pytest.raises(UnauthenticatedError):
+            tickets.token_of(wrong)
+    with_older_nodes = Tickets(access, lambda: now_ms, list, list, lambda: False)
+    assert with_older_nodes.seal(token.text, 1000) == token.text
+
+
+def test_a_login_does_not_return_the_token(tmp_path: Path) -> None:
+    """Nacos's clients log their ticket. It has the token's rights until the token is revoked."""
+
+    async def body(served: Served) -> None:
+        access, http = AccessAdministration(served.registry), served.http["nacos"]
+        made = await access.create_token(roles=["reader"])
+        login = {"username": "any", "password": made.token}
+        answer = await http.post("/nacos/v1/auth/login", data=login)
+        assert made.token[-16:] not in answer.text
+        query = {"accessToken": answer.json()["accessToken"], "pageNo": 1, "pageSize": 1}
+        assert (await http.get("/nacos/v1/ns/service/list", params=query)).status_code == 200
+        await access.revoke_token(made.token.split("_")[1])
+        assert (await http.get("/nacos/v1/ns/service/list", params=query)).status_code == 403
+
+    with_protocols(tmp_path, "nacos", body, GUARDED | {"nacos.port": str(nacos_port())})
 
 
 def test_only_nodes_with_the_same_secret_accept_a_ticket() -> None:
