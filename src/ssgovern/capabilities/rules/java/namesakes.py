@@ -18,6 +18,7 @@ class GroupPresence(NamedTuple):
     """The instances of one name in one group."""
 
     hosts: frozenset[str] = frozenset()
+    """Empty if the instances have not been read yet, or have just left."""
     is_dubbo_only: bool = False
 
     @classmethod
@@ -33,12 +34,13 @@ def is_one_service(by_group: Mapping[str, GroupPresence]) -> bool:
 
     A shared host shows that, and so does a group that is named after Dubbo.
     """
-    own = [each for each in by_group.values() if not each.is_dubbo_only]
+    known = {group: each for group, each in by_group.items() if each.hosts}
+    own = [each for each in known.values() if not each.is_dubbo_only]
     if len(own) != 1:
-        return len(by_group) <= 1
+        return len(known) <= 1
     return all(
-        "dubbo" in group.lower() or each is own[0] or not each.hosts.isdisjoint(own[0].hosts)
-        for group, each in by_group.items()
+        "dubbo" in group.lower() or not each.hosts.isdisjoint(own[0].hosts)
+        for group, each in known.items()
     )
 
 

@@ -202,6 +202,25 @@ def test_a_dubbo_registration_of_the_same_process_is_no_namesake(
     with_nacos(tmp_path, body)
 
 
+def test_a_provider_that_is_seen_before_the_next_listing_ends_no_rule(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Regression: providers are pushed, and the hosts of their application were not read yet."""
+
+    async def body(served: Served) -> None:
+        registry, application = served.registry, {"application": "orders"}
+        await registry.configuration.publish(LIMITS, limit(2), group="shop")
+        await registry.register("orders", group="shop", host="10.0.0.1", port=8080)
+        sentinel = Listener(served, "orders-system-rules", "SENTINEL_GROUP")
+        assert await sentinel.changed() == [{"qps": 2}]
+        await registry.register("providers:a.B::", host="10.0.0.1", port=1, metadata=application)
+        await registry.configuration.publish(LIMITS, limit(3), group="shop")
+        assert await sentinel.changed() == [{"qps": 3}]
+        assert "no longer get the rules" not in caplog.text
+
+    with_nacos(tmp_path, body)
+
+
 def test_an_interface_gets_the_rules_of_its_providers_group(tmp_path: Path) -> None:
     """The application itself need not register."""
 
