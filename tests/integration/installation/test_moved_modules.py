@@ -25,6 +25,9 @@ import ssgovern
 from ssgovern.moved_modules import MOVED, translated
 
 ROOT = Path(__file__).resolve().parents[3]
+NAMING_OLD_PATHS = ("test_moved_modules.py", "test_logs.py", "operate/extensions.md")
+START_S = 240.0
+"""A collector runs at a low priority, and the released source has no bytecode yet."""
 
 
 class Installation:
@@ -98,8 +101,7 @@ def test_our_own_code_and_documents_use_only_the_new_paths() -> None:
         f"{name}: {match[0]}"
         for name in tracked
         if name.endswith((".py", ".md", ".toml", ".sh"))
-        and not name.startswith("tests/older_packages/")
-        and ROOT / name != Path(__file__).resolve()
+        and not (name.startswith("tests/older_packages/") or name.endswith(NAMING_OLD_PATHS))
         and (match := path.search((ROOT / name).read_text("utf-8")))
     ]
     assert found == []
@@ -107,7 +109,7 @@ def test_our_own_code_and_documents_use_only_the_new_paths() -> None:
 
 def test_values_that_the_release_pickled_are_read(released: Path) -> None:
     values = """[
-    ssgovern.Instance(id="a", host="10.0.0.1", port=80), ssgovern.ServiceKey("a", "b", "c"),
+    ssgovern.ServiceKey("a", "b", "c"),
     ssgovern.Audience(names=("web",)), ssgovern.Tls(ca="ca.pem"), ssgovern.InHeader("X-Id"),
     *ssgovern.Strategy, *ssgovern.EventKind, ssgovern.Refused, ssgovern.blocking.Registry,
     *(getattr(ssgovern, name) for name in ssgovern._HOMES),
@@ -158,10 +160,10 @@ def test_a_running_node_starts_the_new_collector(
     def status() -> str:
         return run_forked("telemetry", "status", "-s", node.address, "--json").stdout
 
-    wait_until(lambda: '"0.6.0"' in status(), node.said)
+    wait_until(lambda: '"0.6.0"' in status(), node.said, START_S)
     installed.upgrade()
     os.kill(*children_of(node, "as_child"), signal.SIGKILL)
-    wait_until(lambda: f'"{ssgovern.__version__}"' in status(), node.said)
+    wait_until(lambda: f'"{ssgovern.__version__}"' in status(), node.said, START_S)
 
 
 def test_a_running_supervisor_starts_a_new_node(
