@@ -27,6 +27,10 @@ from ssgovern.transport.listening import listen
 _WRITABLE = os.R_OK | os.W_OK
 
 RUNS = "a node is running in this data directory: its ports were not tried"
+CANNOT_FOUND = (
+    "this node has no data and no admin token, so it waits for a restored or running cluster;"
+    " a new cluster needs `ss-govern access init --cluster`"
+)
 
 
 def check_start(config: ServerConfig) -> str:
@@ -44,11 +48,11 @@ async def _check(config: ServerConfig) -> str:
     if config.log.style == "files":
         with _noted(faults):
             _check_directory("log.dir", Path(config.log.dir), "ss-govern.*")
-    runs = False
+    note = ""
     with _noted(faults):
         _check_directory("data_dir", Path(config.data_dir), "**/*")
-        runs = await _check_data(config)
-    if not runs:
+        note = await _check_data(config)
+    if note != RUNS:
         for section, host, port in (
             ("listen", config.listen.host, config.listen.port),
             ("http", config.http.host, config.http.port),
@@ -59,7 +63,7 @@ async def _check(config: ServerConfig) -> str:
     if faults:
         lines = "".join(f"\n  {fault}" for fault in faults)
         raise ConfigError(f"this node would not start:{lines}", faults=len(faults))
-    return RUNS if runs else ""
+    return note
 
 
 @contextmanager
@@ -97,8 +101,8 @@ def _check_directory(key: str, path: Path, ours: str) -> None:
         )
 
 
-async def _check_data(config: ServerConfig) -> bool:
-    """Check what is in the data directory; return whether a node is running there."""
+async def _check_data(config: ServerConfig) -> str:
+    """Check what is in the data directory; return a note for the operator, or ""."""
     access = open_access(config, RealRuntime(), ClusterSecrets(config))
     known = None
     if Path(config.data_dir).is_dir():
@@ -106,7 +110,7 @@ async def _check_data(config: ServerConfig) -> bool:
             # Take the lock in shared mode, because another check may run concurrently.
             await RealDisk(config.data_dir, shared=True).close()
         except BlockingIOError:
-            return True
+            return RUNS
         disk = RealDisk(config.data_dir, read_only=True)
         try:
             has_identity = identity.FILE in disk.names()
@@ -124,10 +128,13 @@ async def _check_data(config: ServerConfig) -> bool:
     # Check that an admin is set up, but only on a single node or in a new cluster. An existing
     # cluster keeps its users and tokens in the metadata log, which this check does not read.
     if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
+        access_store.founding_access(config.access.founding_file if config.is_clustered else "")
+        if config.is_clustered and known is None:
+            # An empty candidate starts, because another one may bring the admin from a backup.
+            return CANNOT_FOUND if access.required and not access.has_admin else ""
         if config.is_clustered or not config.in_container:
             check_set_up(config, access)
-        access_store.founding_access(config.access.founding_file if config.is_clustered else "")
-    return False
+    return ""
 
 
 async def _check_address(section: str, host: str, port: int) -> None:

@@ -11,6 +11,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from support.ports import free_port
 
 from ssgovern.errors import ConfigError
 from ssgovern.model import NodeId
@@ -19,7 +20,7 @@ from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.membership import identity
 from ssgovern.server.node.membership.identity import Identity
-from ssgovern.server.node.start_check import RUNS, check_start
+from ssgovern.server.node.start_check import CANNOT_FOUND, RUNS, check_start
 
 
 def config_of(data_dir: Path, **said: str) -> ServerConfig:
@@ -78,6 +79,30 @@ def test_a_directory_of_another_node_is_refused(tmp_path: Path) -> None:
         check_start(config_of(tmp_path))
     assert check_start(config_of(tmp_path, node__id="7")) == ""
     assert files_in(tmp_path) == before
+
+
+def test_a_candidate_needs_an_admin_only_if_it_brings_data(tmp_path: Path) -> None:
+    """Regression: an empty candidate was refused, although it waits for the restored node."""
+    config = config_of(
+        tmp_path,
+        node__id="1",
+        listen__host="0.0.0.0",
+        listen__port=str(port := free_port()),
+        listen__advertise=f"10.99.0.1:{port}",
+        http__port="0",
+        cluster__candidates=f"1@10.99.0.1:{port},2@10.99.0.2:7420,3@10.99.0.3:7420",
+        cluster__secret="0123456789abcdef" * 4,
+    )
+    assert check_start(config) == CANNOT_FOUND
+
+    async def make() -> None:
+        disk = RealDisk(str(tmp_path))
+        await identity.create(disk, Identity(b"c" * 16, NodeId(1), b"u" * 16))
+        await disk.close()
+
+    asyncio.run(make())
+    with pytest.raises(ConfigError, match="no admin is set up"):
+        check_start(config)
 
 
 def test_a_node_that_runs_is_no_fault(tmp_path: Path) -> None:
