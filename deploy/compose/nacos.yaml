@@ -17,6 +17,7 @@ services:
       SS_GOVERN_NACOS_ANONYMOUS_ROLES: registrar,config-reader
       # SS_GOVERN_ACCESS_APP_USER: nacos
       # SS_GOVERN_ACCESS_APP_PASSWORD: ${NACOS_PASSWORD:?}
+      SS_GOVERN_BACKUP_DIR: /var/lib/ss-govern-backups
       # For `docker compose exec nacos ss-govern ...`.
       SS_GOVERN_TOKEN_FILE: /var/lib/ss-govern/admin.token
     ports: ["127.0.0.1:8848:8848", "127.0.0.1:9848:9848", "127.0.0.1:7421:7421"]

@@ -12,8 +12,10 @@ services:
     stop_grace_period: 60s
     # If you map 4318 to another number, name that in SS_GOVERN_TELEMETRY_ADVERTISE_PORT.
     ports: ["127.0.0.1:7420:7420", "127.0.0.1:7421:7421", "127.0.0.1:4317:4317", "127.0.0.1:4318:4318"]
-    # For SkyWalking's agents, add "127.0.0.1:11800:11800" above, and uncomment this line.
-    # environment: {SS_GOVERN_TELEMETRY_SKYWALKING_PORT: "11800"}
+    environment:
+      SS_GOVERN_BACKUP_DIR: /var/lib/ss-govern-backups
+      # For SkyWalking's agents, add "127.0.0.1:11800:11800" above, and uncomment this line.
+      # SS_GOVERN_TELEMETRY_SKYWALKING_PORT: "11800"
     volumes: ["data:/var/lib/ss-govern", "backups:/var/lib/ss-govern-backups"]
     read_only: true
     cap_drop: [ALL]

@@ -7,9 +7,10 @@
 # container also needs `network_mode: service:network`.
 name: ss-govern-cluster
 
+# Only `setup` builds the image, and the other services use it.
 x-node: &node
   image: ss-govern
-  build: ../..
+  pull_policy: never
   restart: unless-stopped
   # A node that stops hands its shards over first.
   stop_grace_period: 60s
@@ -30,7 +31,7 @@ x-environment: &environment
 services:
   network:
     image: ss-govern
-    build: ../..
+    pull_policy: never
     restart: unless-stopped
     entrypoint: [sleep, infinity]
     init: true

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import shlex
 import shutil
 import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -16,6 +19,7 @@ import httpx
 import pytest
 from build_image import ROOT, has_engine
 from image_site import image, network, tool, use_nacos
+from support.alarm_receivers import HookHandler, MockReceiver
 from support.containers import DATA, Container, children_of
 from support.waiting import wait_until
 
@@ -52,9 +56,10 @@ class Compose:
             os.chown(path, model.stat().st_uid, model.stat().st_gid)
         return path
 
-    def up(self, file: str, name: str, *flags: str, user: int = 0, **variables: str) -> Container:
-        path = ROOT / f"deploy/compose/{file}.yaml"
-        described = tool("docker-compose", "-f", path, "--profile=*", "config", "--format=json")
+    def create(self, files: str, name: str, **variables: str) -> tuple[Container, list[str]]:
+        """Return a service's container and its command. `files` are names without `.yaml`."""
+        paths = (f"--file={ROOT}/deploy/compose/{each}.yaml" for each in files.split())
+        described = tool("docker-compose", *paths, "--profile=*", "config", "--format=json")
         service = json.loads(described)["services"][name]
         container = Container(image(), self.folder / name, self.hosts.launcher(1))
         container.variables = {**service.get("environment", {}), **variables}
@@ -62,10 +67,14 @@ class Compose:
         for each in service["volumes"]:
             part = each.get("volume", {}).get("subpath", "")
             container.mounts[each["target"]] = self.volume(each["source"], each["target"]) / part
+        self.stack.callback(container.kill)
+        return container, service.get("command") or ["server"]
+
+    def up(self, files: str, name: str, *flags: str, user: int = 0, **variables: str) -> Container:
+        container, command = self.create(files, name, **variables)
         if user:
             container.user = user, user
-        self.stack.callback(container.kill)
-        container.start(flags or service.get("command") or ["server"])
+        container.start(flags or command)
         return container
 
     def is_open(self, port: int) -> bool:
@@ -120,6 +129,46 @@ def test_one_up_replaces_nacos(compose: Compose) -> None:
         assert httpx.get(url, trust_env=False, timeout=60).status_code == 403
     assert password == nacos.exec("cat", "admin.password").strip()
     assert not [e for e in (password, "of-the-applications") if e in nacos.log.read_text()]
+
+
+def documented_run(entrypoint: str) -> list[str]:
+    """Return the command that the manual runs with `docker compose run --entrypoint`."""
+    page = (ROOT / "docs/en/operate/containers.md").read_text()
+    (arguments,) = re.findall(rf"--entrypoint {entrypoint} \w+ ((?:'[^']*'|[^\n'<])*)", page)
+    return [entrypoint, *shlex.split(arguments)]
+
+
+@pytest.mark.parametrize(("file", "name"), [("nacos", "nacos"), ("one-node", "node")])
+def test_a_single_node_is_restored_from_its_own_backup(
+    compose: Compose, file: str, name: str
+) -> None:
+    """The manual's steps bring an item back, and a mistyped file name moves no data."""
+    token = "--token-file=admin.token"
+    node = compose.up(file, name, SS_GOVERN_BACKUP_INTERVAL_S="10")
+    node.until_healthy()
+    node.exec("sh", "-ec", f"{PUBLISH} {token}")
+    password = node.exec("cat", "admin.password")
+
+    def backups() -> set[str]:
+        return {e for e in node.exec(*documented_run("ls")).split() if e.endswith(".ssgb")}
+
+    # The first new backup may have begun before the item was published.
+    earlier = backups()
+    wait_until(lambda: len(backups() - earlier) > 1, node.log.read_text, 180)
+    newest = max(backups())
+    node.exec("sh", "-ec", f"{PUBLISH.replace('hello', 'mistake')} {token}")
+    assert node.stop() == 0
+    with pytest.raises(ConnectionError):
+        node.exec(*documented_run("sh"))
+    assert "node.json" in node.exec("ls")
+    node.exec(*(each.replace("FILE", newest) for each in documented_run("sh")))
+
+    node = compose.up(file, name)
+    node.until_healthy()
+    assert "greeting=hello" in node.exec("ss-govern", "config", "get", "orders.properties", token)
+    assert node.exec("cat", "admin.password") == password
+    node.exec("ss-govern", "access", "confirm-restore", token)
+    wait_until(lambda: "GOOD" in node.exec("sh", "-c", f"ss-govern doctor {token} || true"))
 
 
 def test_ports_are_reachable_unless_they_give_rights(compose: Compose) -> None:
@@ -193,9 +242,19 @@ def _runs_python(first: int) -> bool:
 def test_three_nodes_get_what_machines_get(compose: Compose) -> None:
     """They have TLS, secret items, telemetry and a gateway, and a second `up` changes nothing."""
     assert [compose.up("three-nodes", "setup").ended() for _ in range(2)] == [0, 0]
-    started = [compose.up("three-nodes", e) for e in ("node-1", "node-2", "node-3", "gateway")]
+    files = "three-nodes three-nodes-nacos"
+    started = [compose.up(files, e) for e in ("node-1", "node-2", "node-3", "gateway")]
     for container, port in zip(started, (7421, 7431, 7441, 8080), strict=True):
         compose.until_open(container, port, 7420, 7430, 7440, 4317, 4318)
+    compose.until_open(started[0], 8848, 8849, 8850, 9848, 9849, 9850)
+    with compose.hosts.on(2):
+        hook = MockReceiver(HookHandler, None, compose.hosts.address(2))
+    with hook, ThreadPoolExecutor(1) as thread, ExitStack() as serving:
+        thread.submit(hook.serve_forever)
+        serving.callback(hook.shutdown)
+        receiver = f'[ops]\ntype = "webhook"\nurl = "http://{hook.address}"\n'
+        compose.create("three-nodes", "setup")[0].exec(*documented_run("tee"), given=receiver)
+        wait_until(lambda: bool(started[0].exec("ss-govern", "alarms", "test", "ops")))
     started[1].exec("sh", "-ec", f"{PUBLISH} --secret")
     wait_until(lambda: started[2].exec("ss-govern", "doctor"), seconds=180)
     wait_until(lambda: list(compose.folder.glob("volume-backups/*.ssgb")), seconds=180)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -189,7 +190,27 @@ def test_refusals_give_advice_that_can_be_followed(node: ImageNode) -> None:
     assert "write the backup to another folder" in node.run("backup", "first.ssgb").stderr
     assert not node.run("backup", "../first.ssgb").returncode
     (node.volume / "admin.token").unlink()
-    assert "save a token in that file" in node.run("status").stderr
+    for command in ("status", "doctor"):
+        done = node.run(command)
+        assert ("save a token in that file" in done.stderr, done.stdout) == (True, "")
+
+
+def test_a_restore_replaces_the_token_file_only_in_the_volume(node: ImageNode) -> None:
+    """A pod has its token in a Secret, and a machine has none in its data directory."""
+    node.up({})
+    assert not node.run("backup", "../first.ssgb").returncode
+    node.down()
+    restore = "restore", "../first.ssgb", "--data-dir"
+    assert not node.run(*restore, "../pod").returncode
+    on_machine = {"SS_GOVERN_IN_CONTAINER": "false", "SS_GOVERN_TOKEN_FILE": ""}
+    assert not node.run(*restore, "../machine", **on_machine).returncode
+    shutil.rmtree(node.volume)
+    node.volume.mkdir()
+    assert "a new admin token is in" in node.run(*restore, ".").stdout
+    assert list(node.volume.parent.glob("*/admin.token")) == [node.volume / "admin.token"]
+    assert not (node.volume / "admin.token").stat().st_mode & 0o007
+    node.up({})
+    assert "restore" in node.run("access", "tokens", "list").stdout
 
 
 def test_an_export_can_be_piped_in(node: ImageNode) -> None:

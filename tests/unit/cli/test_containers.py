@@ -31,6 +31,7 @@ from ssgovern.server.node.enrolment import founder_id, with_id
 
 ROOT = Path(__file__).parents[3]
 DOCKERFILE = ROOT / "Dockerfile"
+NACOS = ROOT / "deploy/compose/nacos.yaml"
 ONE = ROOT / "deploy/compose/one-node.yaml"
 THREE = ROOT / "deploy/compose/three-nodes.yaml"
 LABELS = {"app.kubernetes.io/name": "ss-govern"}
@@ -215,7 +216,6 @@ def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path)
     published, listening, volumes = set(), set(), set()
     for name, service in services(file).items():
         volumes |= {e.partition(":")[0] for e in service.get("volumes", ()) if isinstance(e, str)}
-        assert (file.parent / service["build"] / "Dockerfile").exists()
         for port in service.get("ports", ()):
             host, outside, inside = port.split(":")
             assert (host, outside) == ("127.0.0.1", inside)
@@ -228,6 +228,22 @@ def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path)
             parse(*service["command"].split())
     assert published == listening
     assert volumes == set(yaml.safe_load(file.read_text("utf-8"))["volumes"])
+
+
+@pytest.mark.parametrize("file", [NACOS, ONE, THREE], ids=lambda file: file.stem)
+def test_compose_builds_its_image_once(file: Path) -> None:
+    """One service builds the image, and the others never fetch that name from a registry."""
+    (builder,) = (each for each in services(file).values() if "build" in each)
+    assert (file.parent / builder["build"] / "Dockerfile").exists()
+    for each in services(file).values():
+        assert each == builder or (each["image"], each["pull_policy"]) == ("ss-govern", "never")
+
+
+@pytest.mark.parametrize("file", [NACOS, ONE], ids=lambda file: file.stem)
+def test_a_single_node_writes_backups_to_its_second_volume(file: Path) -> None:
+    """Regression: the volume was mounted, and stayed empty."""
+    (service,) = services(file).values()
+    assert f"backups:{configured(service, None).backup.dir}" in service["volumes"]
 
 
 def test_the_nodes_of_compose_are_its_candidates(shared: Path) -> None:

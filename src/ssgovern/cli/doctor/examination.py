@@ -21,6 +21,7 @@ from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.limits import AUDIT_PAGE_MAX
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.connecting.credentials import token_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.operating.audit import audit_page
 from ssgovern.sdk.client.registry import Registry
@@ -56,6 +57,8 @@ class Examination:
 
 async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
     """Examine the cluster to which most of the target's addresses lead."""
+    # An unreadable token is the caller's mistake, and must not count against the nodes.
+    token_of(target.token, b"")
     given = await reaching.reach_all(target, reaching.given_addresses(target))
     clusters = Counter(each.cluster_id for each in given if not each.failed)
     if not clusters:

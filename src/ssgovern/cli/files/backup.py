@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import time
 from collections.abc import Callable
@@ -399,6 +400,12 @@ def restore(
                     lambda done, total: line.show(f"{done} of {total} shards"),
                 )
             )
+            token_file = _own_token_file(data_dir) if restored.access else None
+            if token_file:
+                # Imported lazily, because only a node's installation can hash passwords.
+                from ssgovern.server.node.access.first_users import add_token_file
+
+                asyncio.run(add_token_file(stopped.open(str(data_dir)), stopped.runtime))
         except DiskFullError as error:
             raise _no_space(data_dir, "the restore must be run again") from error
         finally:
@@ -416,6 +423,7 @@ def restore(
                 "access": found.manifest.document()["access"],
                 "access_missing": found.manifest.access_missing,
                 "left_out": list(found.manifest.left_out),
+                "token_file": token_file and str(token_file),
             }
         )
         return EXIT_OK
@@ -436,6 +444,8 @@ def restore(
             " backup, then run `ss-govern access confirm-restore`",
             "warn",
         )
+    if token_file:
+        facts["token"] = f"a new admin token is in {token_file}"
     print_facts(facts)
     if not restored.access:
         click.echo(f"Set up access control: ss-govern access init --data-dir {data_dir}")
@@ -449,3 +459,10 @@ def restore(
     else:
         click.echo(f"Start it: ss-govern server --data-dir {data_dir} --node-id {node_id}")
     return EXIT_OK
+
+
+def _own_token_file(data_dir: Path) -> Path | None:
+    """Return `admin.token` in a container's volume, unless its admin token is kept elsewhere."""
+    own = data_dir.absolute() / "admin.token"
+    used = Path(os.environ.get("SS_GOVERN_TOKEN_FILE") or own).absolute()
+    return own if os.environ.get("SS_GOVERN_IN_CONTAINER") == "true" and used == own else None

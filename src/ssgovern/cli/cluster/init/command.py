@@ -176,7 +176,8 @@ def init(
     if (kubernetes or compose) and (given or zones or add or (compose and (kubernetes or ports))):
         raise click.UsageError(
             "--kubernetes or --compose takes no addresses, --zones or --add, and --compose takes no"
-            " --ports: set those in the chart's values, or in the compose file"
+            " --ports: set those in the chart's values, or in the compose file. There each node"
+            " needs a port of its own, as in three-nodes-nacos.yaml"
         )
     if kubernetes:
         given, collector = containers.pod_addresses(*_release(kubernetes)), True

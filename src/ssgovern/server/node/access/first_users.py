@@ -1,6 +1,6 @@
 """The users that a single node sets up at its start, so that a container needs no earlier step.
 
-Invariants: an admin is created only where the node would otherwise refuse to start. Its credentials
+Invariants: a start creates an admin only if the node would otherwise refuse to start. Credentials
 go into files of the data directory, never into the log, and are on disk before they are valid.
 `access.app_user` never makes applications admins, and a new name removes the previous user.
 """
@@ -45,11 +45,22 @@ def with_admin(
     state: AccessState, user: str, password: str, runtime: Runtime
 ) -> tuple[AccessState, str]:
     """Add an admin and an admin's token; return the new state and the token."""
-    made = new_token(runtime.random_bytes)
-    token = Token(made.id, made.hash, "", (ADMIN,), "access init", runtime.wall_ms())
-    state = _changed(state, AddToken(token), runtime)
+    state, token = _with_admin_token(state, "access init", runtime)
     admin = SetUser(user, user not in state.users, hash_now(password), (ADMIN,), disabled=False)
-    return _changed(state, admin, runtime), made.text
+    return _changed(state, admin, runtime), token
+
+
+async def add_token_file(root: Disk, runtime: Runtime) -> None:
+    """Give a restored directory a new `admin.token`, because a backup holds only hashes."""
+    state, token = _with_admin_token(store.load(root), "restore", runtime)
+    await create_durably(root, "admin.token", [f"{token}\n".encode()])
+    await store.save(root, state)
+
+
+def _with_admin_token(state: AccessState, note: str, runtime: Runtime) -> tuple[AccessState, str]:
+    made = new_token(runtime.random_bytes)
+    token = Token(made.id, made.hash, "", (ADMIN,), note, runtime.wall_ms())
+    return _changed(state, AddToken(token), runtime), made.text
 
 
 async def set_up_users(config: ServerConfig, access: Access, root: Disk, runtime: Runtime) -> None:
