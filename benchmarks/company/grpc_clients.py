@@ -5,6 +5,9 @@ within 3 s. After a failure the client tries the next address, and each round of
 100 ms to its pause, up to 5 s. A request has 3 s in total, and is not cancelled afterwards. A task
 that runs every 3 s repeats registrations and subscriptions. After a reset, the client keeps its old
 connection until it has a new one, and does not pause between attempts.
+
+The client applies the response to a first subscription even if a newer push came before it (its
+class `ServiceInfoHolder`), and ignores the response when it subscribes again.
 """
 
 import asyncio
@@ -22,6 +25,7 @@ from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection, text_in
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 
 LOST_FROM_LIST = "lists that lost an instance"
+STALE_RESPONSE = "responses replaced a newer list"
 _REDO_S = 3.0
 
 
@@ -112,9 +116,20 @@ class _NamingClient(_RpcClient):
         own, host = self._program.service.name.encode(), self._program.host.encode()
         await self._redo(partial(connection.register, own, host))
         for service in self._sizes:
-            await self._redo(partial(connection.subscribe, service))
+            response = await self._redo(partial(connection.subscribe, service))
+            if is_first:
+                self._on_response(service, response)
         if not self._awaited:
             self._fleet.unserved.discard(self)
+
+    def _on_response(self, service: bytes, response: bytes) -> None:
+        size = response.count(b'"healthy":true')
+        if size < self._sizes[service]:
+            # The client is not served until the server pushes the list again.
+            self._fleet.failures[STALE_RESPONSE] += 1
+            self._awaited.add(service)
+            self._fleet.unserved.add(self)
+        self._sizes[service] = size
 
     def _on_push(self, type_: bytes, message: bytes) -> None:
         if type_ != b"NotifySubscriber":

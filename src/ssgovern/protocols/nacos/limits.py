@@ -41,6 +41,12 @@ NACOS_ACKNOWLEDGE_MS = 5_000
 """How long a probe or a push waits for its acknowledgement."""
 NACOS_MERGE_MS = 100
 """Changes to a service within this time are merged into one push."""
+NACOS_APPLY_MS = 3_000
+"""The time within which a client is expected to have applied the response to a subscription."""
+NACOS_HEALTH_CHECK_BYTES_MAX = 1_024
+"""The most input that skips the read queue because it holds a health check."""
+NACOS_CONTROL_BYTES_MAX = 64
+"""Input this short skips it too. It is a ping or the like, and would hold up a health check."""
 NACOS_RENEW_MS = 10_000
 """How often a node renews the leases of its connections' instances."""
 NACOS_HAND_OVER_MS = 15_000

@@ -69,7 +69,7 @@ def test_calls_wait_for_the_read_budget_but_new_connections_do_not(
             is_spent.set()
             asked = []
             while not queues[0].waiting:
-                asked.append(asyncio.create_task(old.ok("HealthCheckRequest")))
+                asked.append(asyncio.create_task(old.ok("ServiceListRequest")))
                 await asyncio.wait(asked[-1:], timeout=0.05)
             registering = asyncio.create_task(old.register("orders", 1001))
             async with connected(served.ports["nacos"], None) as new:

@@ -131,6 +131,7 @@ class GrpcPort:
             now_s = self.loop.time()
             for connection in list(self.connections):
                 connection.on_time(now_s)
+            self.subscriptions.push_after_responses(now_s)
             self.subscriptions.close_unfed()
 
 
@@ -233,7 +234,8 @@ class GrpcConnection(TcpConnection):
 
     def on_time(self, now_s: float) -> None:
         """Repeat overdue pushes, probe a silent client, and close a dead one."""
-        if self.session is not None:
+        # Queued input may hold the acknowledgements.
+        if self.session is not None and self not in self._grpc.reads.waiting:
             self.session.repeat_overdue(now_s)
         if self._counted_bytes:
             self._flush()
@@ -251,7 +253,7 @@ class GrpcConnection(TcpConnection):
     # --- receiving -------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        if self.session is None and self not in self._grpc.reads.waiting:
+        if (self.session is None or _is_check(data)) and self not in self._grpc.reads.waiting:
             # A client abandons a setup or a health check after 3 s, so they skip the queue.
             self.handle(data)
             return
@@ -450,3 +452,10 @@ class GrpcConnection(TcpConnection):
             if self.session is not None:
                 self.session.keeps_lease = True
             self.close(f"{used} bytes are buffered for it")
+
+
+def _is_check(data: bytes) -> bool:
+    """Whether input is a health check, or too short to hold a request."""
+    if len(data) > nacos_limits.NACOS_HEALTH_CHECK_BYTES_MAX:
+        return False
+    return len(data) <= nacos_limits.NACOS_CONTROL_BYTES_MAX or b"HealthCheckRequest" in data

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -46,8 +47,9 @@ class _Selected:
     listener: Callable[..., None]
     sessions: dict[NacosSession, None] = field(default_factory=dict)
     newcomers: dict[NacosSession, None] = field(default_factory=dict)
-    """The subscribers that have had no push yet."""
-    has_changed: bool = False
+    """The subscribers that need a push even if the list has not changed."""
+    pushed: tuple[bytes, bool] | None = None
+    """The hosts of the last push. A change that clients cannot see is not pushed."""
     settings: service_settings.SettingsTopic | None = None
     """Followed from the time that the service first has an unhealthy instance."""
 
@@ -58,6 +60,15 @@ class _Selected:
         self.settings = settings
         if settings is not None:
             settings.observers[self.listener] = None
+
+
+class _Answered(NamedTuple):
+    """The response to a subscription, which its client may not have applied yet."""
+
+    sent_s: float
+    session: NacosSession
+    selection: ServiceSelection
+    hosts: tuple[bytes, bool]
 
 
 class _Listened(NamedTuple):
@@ -86,6 +97,8 @@ class NacosSubscriptions:
         self._items: dict[NacosSession, dict[SpelledKey, _Listened]] = {}
         self._due: dict[ServiceSelection, None] = {}
         self._has_due = asyncio.Event()
+        self._answered: deque[_Answered] = deque()
+        """The responses of the last `NACOS_APPLY_MS`, oldest first."""
         self._sent_away: dict[tuple[str, str], float] = {}
         """When a listen request last failed for lack of room, by client; oldest first."""
 
@@ -109,21 +122,37 @@ class NacosSubscriptions:
         followed = await cache.follow(key)
         # Check again, because the right may have been revoked during the wait.
         self._context.check_read(caller, key)
+        copy = followed.copy_of(key)
         if session.is_open:
             mine = self._services.setdefault(session, {})
             _check_room(mine, selection)
             mine[selection] = caller
             selected = self._selected.get(selection)
             if selected is None:
-                listener = partial(self._on_change, selection)
+                listener = partial(self._make_due, selection)
                 selected = self._selected[selection] = _Selected(followed, listener)
                 followed.listeners[listener] = None
             # Also send the list as a push, because a client that resubscribes after reconnecting
             # ignores the response.
             selected.sessions[session] = selected.newcomers[session] = None
             self._make_due(selection)
-        copy = followed.copy_of(key)
+            hosts = selection.hosts(copy, self._naming.dubbo, threshold)
+            self._answered.append(_Answered(self._loop.time(), session, selection, hosts))
         return selection.service_info(copy, self._naming.dubbo, cache.clock.now(), threshold)
+
+    def push_after_responses(self, now_s: float) -> None:
+        """Push a list again if it changed soon after the response to a subscription.
+
+        Clients apply responses and pushes in different threads, and the Java client keeps the list
+        that comes last. Without this push, an older response would stay until the next change.
+        """
+        before_s = now_s - limits.NACOS_APPLY_MS / 1000.0
+        while self._answered and self._answered[0].sent_s <= before_s:
+            _, session, selection, hosts = self._answered.popleft()
+            selected = self._selected.get(selection)
+            if selected is not None and session in selected.sessions and selected.pushed != hosts:
+                selected.newcomers[session] = None
+                self._make_due(selection)
 
     def unsubscribe(self, session: NacosSession, selection: ServiceSelection) -> None:
         """End a subscription, if it exists."""
@@ -145,11 +174,7 @@ class NacosSubscriptions:
                 session_id=client.id, client_name=client.name, address=client.address, port="nacos"
             )
 
-    def _on_change(self, selection: ServiceSelection, *_change: object) -> None:
-        self._selected[selection].has_changed = True
-        self._make_due(selection)
-
-    def _make_due(self, selection: ServiceSelection) -> None:
+    def _make_due(self, selection: ServiceSelection, *_change: object) -> None:
         self._due[selection] = None
         self._has_due.set()
 
@@ -191,10 +216,13 @@ class NacosSubscriptions:
     def _push(self, selection: ServiceSelection, selected: _Selected) -> int:
         """Push a list to the subscribers that lack it; return their number."""
         service = selection.service
-        receivers = list(selected.sessions if selected.has_changed else selected.newcomers)
-        selected.has_changed, selected.newcomers = False, {}
         copy = selected.followed.copy_of(service.key)
         threshold = service_settings.threshold_in(selected.settings, service.key)
+        hosts = selection.hosts(copy, self._naming.dubbo, threshold)
+        receivers = list(selected.newcomers if hosts == selected.pushed else selected.sessions)
+        selected.pushed, selected.newcomers = hosts, {}
+        if not receivers:
+            return 0
         changed_at = self._context.service_cache.clock.tick()
         info = selection.service_info(copy, self._naming.dubbo, changed_at, threshold)
         names = {
