@@ -20,7 +20,7 @@ from pages import ROOT
 from programs import ISOLATED, START_S_MAX, Program
 from support.forked import run_forked
 from support.waiting import wait_until
-from tls_recipes import RECIPES, Recipe
+from tls_recipes import PROOF, RECIPES, Recipe
 
 import ssgovern
 
@@ -30,8 +30,6 @@ pytestmark = [
     pytest.mark.timeout(3 * START_S_MAX),
 ]
 
-PROOF = "only-for-friends"
-"""A service, a value in an item, and metadata: only a client with a token can print it."""
 NAMED, UNNAMED = "127.0.0.1", "127.0.0.2"
 """The node listens on both addresses, but its certificate names only the first."""
 _REFUSALS = {
@@ -39,7 +37,7 @@ _REFUSALS = {
     "|certificate verify failed|CERTIFICATE_VERIFY_FAILED|not trusted|trusted CA",
     "wrong-host": "No subject alternative names? matching|doesn't match|does not match"
     "|Failed to verify both|valid for [^\n]*not 127|address mismatch|not in peer certificate"
-    "|no alternative certificate subject name|Hostname Verification|another name",
+    "|no alternative certificate subject name|Hostname Verification|is not for 127",
 }
 """How the libraries word a refusal, so that a failure for another reason does not pass."""
 _PORTS = {"nacos": 8848, "eureka": 8761, "consul": 8500, "zookeeper": 2181, "spring-config": 8888}
@@ -129,8 +127,9 @@ def test_a_recipe_trusts_only_its_node(
 
     def has_connected() -> bool:
         if recipe.sends:
-            return name in collected(node, recipe.sends)
-        return PROOF in program.log.read_text("utf-8", "replace")
+            listed = collected(node, recipe.sends.replace("$NAME", name))
+            return recipe.proof.replace("$NAME", name) in listed
+        return recipe.proof in program.log.read_text("utf-8", "replace")
 
     def has_refused() -> bool:
         return case != "right" and bool(re.search(_REFUSALS[case], said()))

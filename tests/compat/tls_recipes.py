@@ -17,11 +17,15 @@ from install_telemetry import SENDERS, TOOLS
 from install_tls import BUILT, NACOS
 from pages import INSTALLED, ROOT
 
+PROOF = "only-for-friends"
+"""A service, a value in an item, and metadata: only a client with a token can print it."""
 _STARTER = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
 _NACOS, _ZOOKEEPER, _TLS = "migrate/nacos", "migrate/zookeeper", "operate/tls"
 _METRICS, _SKYWALKING = "guides/monitoring/metrics", "guides/monitoring/skywalking"
 _GRPC_PYTHON = f"{INSTALLED}/python/.venv-grpc/bin/python"
 _HTTP_PYTHON = f"{INSTALLED}/python/.venv/bin/python"
+_GRPC_LOG = "GRPC_VERBOSITY=info GRPC_TRACE=connectivity_state"
+"""Without these, grpcio does not log why it refuses a host."""
 
 
 class Recipe(NamedTuple):
@@ -29,6 +33,8 @@ class Recipe(NamedTuple):
     script: str
     sends: str = ""
     """For a sender, the collector's list in which it appears. A sender runs until it is killed."""
+    proof: str = PROOF
+    """What a reader prints once the node has answered, or what the collector's list shows."""
     warning: str = ""
     """If the library cannot refuse a certificate, the manual's sentence that says so."""
 
@@ -82,7 +88,7 @@ def _ours() -> Iterator[Recipe]:
         system = "SSL_CERT_FILE=ca.pem " if name == "system-cas" else ""
         yield Recipe(f"sdk-{name}", token + system + _python("import ssgovern", program))
     curl = _line(_TLS, "curl --cacert").replace("localhost", "node1")
-    curl = curl.replace("healthz/ready", "api/v1/services")
+    curl = curl.replace("healthz/ready", "api/v1/namespaces/default/services/default/stock")
     yield Recipe("curl", f'{curl} -H "Authorization: Bearer $ORDERS_TOKEN"')
 
 
@@ -97,8 +103,12 @@ def _nacos() -> Iterator[Recipe]:
         else:
             login = "username=any password=$ORDERS_TOKEN"
             commands, arguments = store, f"naming serverAddr=https://node1:8848 {login}"
+        if release == "2.2.1":
+            commands = commands.replace("java", f"java {quoted(_NACOS, 'tls.provider')}", 1)
         script = _java(commands, f"nacos-{release}/*", f"NacosProbe {arguments}")
-        yield Recipe(f"nacos-java-{release}", script)
+        # The oldest client cannot log in, so it only gets as far as the node's refusal.
+        proof = "no credentials were sent" if release == "1.1.4" else PROOF
+        yield Recipe(f"nacos-java-{release}", script, proof=proof)
 
     variables = quoted(_NACOS, "rpc_tls_enable")
     yield Recipe("nacos-go", f"{variables}\n{BUILT}/nacos-go node1 $ORDERS_TOKEN")
@@ -116,7 +126,7 @@ def _nacos() -> Iterator[Recipe]:
         ("password", re.sub(r"(node\d)", r"https://\1", with_password)),
     ):
         script = _python("from v2 import nacos", settings, read, python=_GRPC_PYTHON)
-        yield Recipe(f"nacos-python-{name}", f"GRPC_VERBOSITY=info {script}")
+        yield Recipe(f"nacos-python-{name}", f"{_GRPC_LOG} {script}")
     program = (
         'client = nacos.NacosClient("https://node1:8848", username="any",'
         ' password=os.environ["ORDERS_TOKEN"])\n'
@@ -173,15 +183,16 @@ def _consul_and_zookeeper() -> Iterator[Recipe]:
 
 
 def _senders() -> Iterator[Recipe]:
+    metrics = "app-metrics?service=$NAME", "orders.placed"
     start = "TOKEN=$ORDERS_TOKEN\n" + quoted(_METRICS, "OTLP_CERTIFICATE")
     start += "\nexport OTEL_EXPORTER_OTLP_ENDPOINT=https://node1:4318 OTEL_SERVICE_NAME=$NAME"
     start += " OTEL_METRIC_EXPORT_INTERVAL=1000\n"
     program = _python(quoted(_METRICS, "set_meter_provider"), "import signal; signal.pause()")
-    yield Recipe("opentelemetry-python", start + program, "metrics")
+    yield Recipe("opentelemetry-python", start + program, *metrics)
     compiled = f"javac -proc:none -cp '{TOOLS}/micrometer/*' -d . '{SENDERS}/Meters.java'\n"
     main = f"-cp '.:{TOOLS}/micrometer/*' Meters https://node1:4318/v1/metrics $NAME cumulative"
     run = quoted(_METRICS, "keytool").replace("-jar shop.jar", main)
-    yield Recipe("micrometer", f"{start}{compiled}{run} < <(sleep infinity)", "metrics")
+    yield Recipe("micrometer", f"{start}{compiled}{run} < <(echo; sleep infinity)", *metrics)
 
     start = "export SW_AGENT_NAME=$NAME SW_AGENT_AUTHENTICATION=$ORDERS_TOKEN"
     start += " SW_AGENT_COLLECTOR_BACKEND_SERVICES=node1:11800\n"
@@ -190,13 +201,13 @@ def _senders() -> Iterator[Recipe]:
         cp {TOOLS}/skywalking-java/*.jar agent.jar && cp '{BUILT}/agent.config' config
         javac -proc:none -cp agent.jar -d . '{SENDERS}/skywalking/Pay.java'
         java -javaagent:agent.jar Pay 0"""
-    yield Recipe("skywalking-java", start + script, "runtimes")
-    start += f"export GRPC_VERBOSITY=info {quoted(_SKYWALKING, 'ROOTS_FILE_PATH')}=ca.pem\n"
+    yield Recipe("skywalking-java", start + script, "runtimes", "$NAME")
+    start += f"export {_GRPC_LOG} {quoted(_SKYWALKING, 'ROOTS_FILE_PATH')}=ca.pem\n"
     script = f"""
         export PATH={TOOLS}/skywalking-python/bin:$PATH SW_AGENT_METER_REPORTER_PERIOD=1
         export {quoted(_SKYWALKING, "FORCE_TLS")}
         sw-python run python -c 'import signal; signal.pause()'"""
-    yield Recipe("skywalking-python", start + script, "runtimes")
+    yield Recipe("skywalking-python", start + script, "runtimes", "$NAME")
     script = f"""
         export NODE_PATH={TOOLS}/skywalking-node/node_modules GRPC_TRACE=transport
         export GRPC_VERBOSITY=debug {quoted(_SKYWALKING, "SW_AGENT_SECURE")}
@@ -205,7 +216,7 @@ def _senders() -> Iterator[Recipe]:
             http.createServer((_, response) => response.end()).listen(0, "127.0.0.1", function () {{
                 setInterval(() => http.get({{host: "127.0.0.1", port: this.address().port}}), 500);
             }});'"""
-    yield Recipe("skywalking-node", start + script, "services")
+    yield Recipe("skywalking-node", start + script, "services", "$NAME")
 
 
 RECIPES = [*_ours(), *_nacos(), *_spring(), *_consul_and_zookeeper(), *_senders()]

@@ -18,14 +18,14 @@ from support.machines import Machine
 from support.waiting import wait_until
 
 pytestmark = [
-    pytest.mark.stage("privileged"),
+    pytest.mark.long,
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
     pytest.mark.timeout(1800),
 ]
 
 PAGES = Path(__file__).parents[3] / "docs/en/operate"
 OLD, ADDED, NEW, OPERATOR = (1, 2, 3), 4, (11, 12, 13), 5
-OF_THE_MACHINE = {"stalls", "disk-slow", "disk-space", "latency", "descriptors", "cpu"}
+OF_THE_MACHINE = {"stalls", "disk-slow", "disk-space", "latency", "descriptors", "one-machine"}
 """Findings about the machine that runs the test, which no setting removes."""
 
 
@@ -74,7 +74,8 @@ class Company:
 
     def until_whole(self, count: int = 3) -> None:
         def is_whole() -> bool:
-            status = json.loads(self.admin("ss-govern cluster status --json"))
+            # The pause leaves the nodes some CPU time between two starts of the command.
+            status = json.loads(self.admin("sleep 2; ss-govern cluster status --json"))
             return (status["health"], len(status["nodes"])) == ("good", count)
 
         wait_until(is_whole, self.logs, 400)
