@@ -204,10 +204,15 @@ def _senders() -> Iterator[Recipe]:
     yield Recipe("skywalking-java", start + script, "runtimes", "$NAME")
     start += f"export {_GRPC_LOG} {quoted(_SKYWALKING, 'ROOTS_FILE_PATH')}=ca.pem\n"
     script = f"""
-        export PATH={TOOLS}/skywalking-python/bin:$PATH SW_AGENT_METER_REPORTER_PERIOD=1
+        export PATH={TOOLS}/skywalking-python/bin:$PATH
         export {quoted(_SKYWALKING, "FORCE_TLS")}
-        sw-python run python -c 'import signal; signal.pause()'"""
-    yield Recipe("skywalking-python", start + script, "runtimes", "$NAME")
+        sw-python run python -c 'if True:
+            import time
+            from skywalking.trace.context import get_context
+            while True:
+                with get_context().new_entry_span(op="/orders"):
+                    time.sleep(0.5)'"""
+    yield Recipe("skywalking-python", start + script, "services", "$NAME")
     script = f"""
         export NODE_PATH={TOOLS}/skywalking-node/node_modules GRPC_TRACE=transport
         export GRPC_VERBOSITY=debug {quoted(_SKYWALKING, "SW_AGENT_SECURE")}

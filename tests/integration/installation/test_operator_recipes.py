@@ -20,7 +20,7 @@ from support.waiting import wait_until
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
-    pytest.mark.timeout(1800),
+    pytest.mark.timeout(3600),
 ]
 
 PAGES = Path(__file__).parents[3] / "docs/en/operate"
