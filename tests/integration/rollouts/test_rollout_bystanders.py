@@ -6,6 +6,7 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -45,8 +46,8 @@ class Place:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout + done.stderr
 
-    def rollout(self, service: str) -> Any:
-        path = f"api/v1/namespaces/default/services/default/{service}/rollout"
+    def rollout(self, service: str, group: str = "default") -> Any:
+        path = f"api/v1/namespaces/default/services/{group}/{service}/rollout"
         return self.http.get(f"http://127.0.0.1:{self.http_port}/{path}").raise_for_status().json()
 
 
@@ -81,6 +82,22 @@ def test_dubbo_is_said_to_ignore_only_the_rules_that_it_cannot_receive(
     said = place.run(f"rollout start {service} --to v2 {options}")
     assert ("Dubbo consumers (port nacos) follow the steps" in said) == (not options), said
     assert ("these callers ignore" in said) == bool(options), said
+
+
+@pytest.mark.parametrize(("service", "version"), [("labelled", "v1"), ("unlabelled", "")])
+def test_spring_cloud_and_dubbo_in_one_process_are_one_instance(
+    place: Place, service: str, version: str
+) -> None:
+    """Regression: outside the default group, Dubbo was said to ignore the percentages."""
+    register = partial(place.registry.register, service, group="shop", host="127.0.0.1")
+    register(port=1, version="v1")
+    register(port=2, metadata={"dubbo.endpoints": "[]", "application.version": version})
+    nacos = f"http://127.0.0.1:{place.nacos_port}/nacos/v1"
+    place.http.get(f"{nacos}/ns/instance/list?serviceName=shop@@{service}").raise_for_status()
+    said = place.run(f"rollout start {service} --to v2 -g shop")
+    assert ("Dubbo consumers (port nacos) follow the steps" in said) == bool(version), said
+    rollout = place.rollout(service, "shop")
+    assert (rollout["old_instances"], rollout["old_versions"]) == (1, ["v1"])
 
 
 def test_a_eureka_service_is_rolled_out_by_the_version_in_its_metadata(place: Place) -> None:

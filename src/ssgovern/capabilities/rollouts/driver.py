@@ -262,10 +262,11 @@ class RolloutDriver:
             except SsGovernError as error:
                 self._blind = error.message
         before = await self._before(rollout)
-        new, old = steering.sides_of(rollout, stored.instances)
+        count = len if rollout.plan.config else steering.count_processes
+        new, old = map(count, steering.sides_of(rollout, stored.instances))
         sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
         readers = self._readers.of(rollout), self._is_followed or not rollout.plan.config
-        return Seen(self._wall_ms(), len(new), len(old), behind, *sight, *readers)
+        return Seen(self._wall_ms(), new, old, behind, *sight, *readers)
 
     async def _behind(
         self, registry: Registry, rollout: Rollout, stored: _Stored

@@ -26,6 +26,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
 from ssgovern.capabilities.rules.java import dubbo
+from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.errors import (
@@ -86,7 +87,11 @@ async def labelled_instances(
 ) -> list[Instance]:
     """Return a service's instances, with the lanes and versions by which rules select them."""
     listed = await registry.get(key.service, group=key.group)
-    return [replace(lanes.labelled(each), version=version_of(each)) for each in listed]
+    labelled = [replace(lanes.labelled(each), version=version_of(each)) for each in listed]
+    if all("dubbo.endpoints" in each.metadata for each in listed):
+        return labelled
+    # Without a version, the Dubbo port of a new process would be retired as an old instance.
+    return [each for each in labelled if each.version or "dubbo.endpoints" not in each.metadata]
 
 
 def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -> bool:
@@ -180,7 +185,8 @@ def _survey_versions(
     # A version that has lost is the old one only if it alone serves.
     serving = [each for each in running if each.version not in lost] or running
     if old := [each for each in serving if each.version != to]:
-        rollout.old_instances, rollout.old_versions = len(old), sorted({e.version for e in old})
+        rollout.old_instances = steering.count_processes(old)
+        rollout.old_versions = sorted({each.version for each in old})
         if lost.issuperset(rollout.old_versions):
             rollout.cautions["rejected"] = ""
         return
@@ -191,7 +197,7 @@ def _survey_versions(
         size = last.instances_for(ALL) if has_won else last.old_instances
     steering.note_old_versions(rollout, listed)
     down = [e for e in listed if steering.takes_part(e) and e.version in rollout.old_versions]
-    rollout.old_instances = max(size, len(down), len(serving))
+    rollout.old_instances = max(size, *map(steering.count_processes, (down, serving)))
 
 
 async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
@@ -262,7 +268,8 @@ async def _survey_callers(
         unconfirmed = {*subscribers.unconfirmed_ports, *delivery.unconfirmed_ports}
         ports = [f"port {each}" for each in sorted(unconfirmed)]
         in_dubbo = [each for each in ports if each in ("port nacos", "port zookeeper")]
-        if in_dubbo and _reaches_dubbo(rollout, instances, [checked.document, *documents]):
+        documents = [checked.document, *documents]
+        if in_dubbo and await _reaches_dubbo(rollout, instances, documents, registry):
             rollout.cautions["dubbo"] = ", ".join(in_dubbo)
             # Without other callers, these are still recorded, because they confirm no change.
             named = [*(each for each in ports if each not in in_dubbo), *named] or in_dubbo
@@ -274,13 +281,20 @@ async def _survey_callers(
         rollout.warnings.append(RolloutWarning(kind="callers", detail=detail))
 
 
-def _reaches_dubbo(
-    rollout: Rollout, instances: Sequence[Instance], documents: Sequence[RuleDocument]
+async def _reaches_dubbo(
+    rollout: Rollout,
+    instances: Sequence[Instance],
+    documents: Sequence[RuleDocument],
+    registry: Registry,
 ) -> bool:
     """Whether Dubbo's consumers receive the rollout's rule, which is the first document."""
     is_dubbo = any(is_of_dubbo(each.metadata) for each in instances)
-    if not is_dubbo or rollout.group != DEFAULT_GROUP or rollout.plan.by == "weights":
+    if not is_dubbo or rollout.plan.by == "weights":
         return False
+    if rollout.group != DEFAULT_GROUP:
+        listed = await registry.services(rollout.service)
+        if await has_namesake(registry, [e.key for e in listed if e.service == rollout.service]):
+            return False
     # The first step's rule ends at `started_ms`.
     rules = rules_for(rollout.service, documents, rollout.started_ms // 1000 - 1)
     return all(rule.document != documents[0].title for rule, _ in dubbo.obstacles(rules))
