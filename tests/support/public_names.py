@@ -1,4 +1,7 @@
-"""Prints one line for each name that a program may rely on, in whichever version it imports."""
+"""Prints one line for each name that a program may rely on, in whichever version it imports.
+
+It uses the oldest paths of modules, which every version has.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +13,10 @@ from typing import Any
 import click
 
 import ssgovern
+from ssgovern.api.http.openapi import openapi_document
+from ssgovern.api.http.operations import OPERATIONS
 from ssgovern.cli.app import app
-from ssgovern.server.api.http.openapi import openapi_document
-from ssgovern.server.api.http.operations import OPERATIONS
-from ssgovern.server.node.config.keys import config_keys
+from ssgovern.node.config.keys import config_keys
 
 
 def _python(path: str, value: object) -> Iterator[str]:

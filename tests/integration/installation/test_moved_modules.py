@@ -25,7 +25,12 @@ import ssgovern
 from ssgovern.moved_modules import MOVED, translated
 
 ROOT = Path(__file__).resolve().parents[3]
-NAMING_OLD_PATHS = ("test_moved_modules.py", "test_logs.py", "operate/extensions.md")
+NAMING_OLD_PATHS = (
+    "test_moved_modules.py",
+    "public_names.py",
+    "test_logs.py",
+    "operate/extensions.md",
+)
 START_S = 240.0
 """A collector runs at a low priority, and the released source has no bytecode yet."""
 
