@@ -39,7 +39,7 @@ from ssgovern.cli.output import print_table
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.registry import Registry
 
-_SOURCE = Path(str(files("ssgovern") / "shop"))
+_SOURCE = Path(str(files("ssgovern.cli.demo.shop_services")))
 _ROLES = {
     "web": "serves the shop's page; calls catalog, recommendations and orders",
     "catalog-v1": "lists the products and keeps their stock",
