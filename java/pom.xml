@@ -94,6 +94,18 @@
       <artifactId>spring-cloud-config-client</artifactId>
       <scope>provided</scope>
     </dependency>
+    <dependency>
+      <groupId>org.apache.dubbo</groupId>
+      <artifactId>dubbo</artifactId>
+      <version>3.3.6</version>
+      <scope>provided</scope>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
     <!-- Without it, javac warns about the annotations on Spring's own classes. -->
     <dependency>
       <groupId>com.google.code.findbugs</groupId>
@@ -149,6 +161,8 @@
             <exclude>org.springframework.cloud:spring-cloud-config-client</exclude>
             <!-- Its listeners do not load on Java 8. -->
             <exclude>org.springframework.cloud:spring-cloud-gateway-server-mvc</exclude>
+            <!-- It is optional, and tests/compat runs the real one. -->
+            <exclude>org.apache.dubbo:dubbo</exclude>
           </classpathDependencyExcludes>
         </configuration>
       </plugin>

@@ -15,7 +15,7 @@ from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
 from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES, SDK
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
-from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
+from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, DUBBO_LANES, STARTER
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
@@ -64,7 +64,7 @@ def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
 def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[str, ...]:
     """Return the features of a polling program, from the words in its poll."""
     known = [each for each in KNOWN_FEATURES if each in stated or each not in _POLLED_KINDS]
-    closed = [each for each in CLOSABLE_GAPS if each in stated]
+    closed = [each for each in (*CLOSABLE_GAPS, DUBBO_LANES) if each in stated]
     return (
         "is:starter",
         *known,

@@ -7,6 +7,8 @@ from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 
 CLOSABLE_GAPS = ("timeouts", "retries")
 """A program that has turned one of these on reports its name."""
+DUBBO_LANES = "dubbo-lanes"
+"""A program reports this if it puts its Dubbo calls into their request's lane."""
 _OPT_IN = Text("If turned on", "须开启")
 _OF_CLIENT = "those of its HTTP client hold"
 STARTER = Enforcer(

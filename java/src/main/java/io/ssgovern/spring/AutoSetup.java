@@ -1,7 +1,9 @@
 package io.ssgovern.spring;
 
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContextInitializer;
@@ -20,6 +22,14 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
   static final String SETTING = "ssgovern.auto-setup";
   static final String TRUST_LANE = "ssgovern.trust-lane";
   static final String REACTIVE_GATEWAY = "org.springframework.cloud.gateway.filter.GlobalFilter";
+  private static final String DUBBO_LABELS = "dubbo.labels";
+
+  /** Each Actuator endpoint that shows settings without masking them, with their prefixes. */
+  private static final String[][] UNMASKED = {
+    {"nacosconfig", "spring.cloud.nacos", "spring.nacos"},
+    {"nacosdiscovery", "spring.cloud.nacos"},
+    {"sentinel", "spring.cloud.sentinel"}
+  };
 
   static boolean isOn(Environment environment) {
     Binder binder = Binder.get(environment);
@@ -50,11 +60,73 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
     if (isGateway() && !Leftovers.isSet(environment, TRUST_LANE)) {
       derived.put(TRUST_LANE, "false");
     }
+    environment.getPropertySources().addLast(new MapPropertySource(SETTING, derived));
+    if (ClassUtils.isPresent(LibraryHooks.DUBBO_3, null)
+        && !Leftovers.isSet(environment, DUBBO_LABELS)) {
+      derived.put(DUBBO_LABELS, dubboLabels(environment));
+    }
+    String own = text(environment, "ssgovern.token");
+    String token = (own.isEmpty() ? environment.getProperty("SS_GOVERN_TOKEN", "") : own).trim();
+    if (!token.isEmpty()) {
+      derived.putAll(endpointsOff(environment, token));
+      if (ClassUtils.isPresent("ch.qos.logback.classic.LoggerContext", null)) {
+        TokenMask.install(token);
+      }
+    }
+    completeDubboAddress(environment);
     if (!derived.isEmpty()) {
       // Without values, because Spring Boot Admin keeps a password in the metadata.
       LogFactory.getLog(AutoSetup.class).info(SETTING + " sets " + derived.keySet());
     }
-    environment.getPropertySources().addLast(new MapPropertySource(SETTING, derived));
     new SentinelSetup(environment, name -> ClassUtils.isPresent(name, null)).addTo(context);
+  }
+
+  /**
+   * Given a group and no namespace, Dubbo looks for its rules in a namespace named as the group.
+   */
+  private static void completeDubboAddress(ConfigurableEnvironment environment) {
+    String name = "dubbo.registry.address";
+    String address = text(environment, name);
+    if (address.startsWith("nacos://")
+        && (address.matches(".*[?&]group=.*")
+            || Leftovers.isSet(environment, "dubbo.registry.group"))
+        && !address.matches(".*[?&]namespace=.*")
+        && !Leftovers.isSet(environment, "dubbo.registry.parameters.namespace")) {
+      Object completed = address + (address.contains("?") ? "&" : "?") + "namespace=public";
+      environment
+          .getPropertySources()
+          .addFirst(new MapPropertySource(name, Collections.singletonMap(name, completed)));
+    }
+  }
+
+  /** Returns the settings that turn off the endpoints which would show the token. */
+  private static Map<String, String> endpointsOff(Environment environment, String token) {
+    // Boot 3.4 has replaced one setting by another, and rejects both together.
+    boolean hasAccess =
+        ClassUtils.isPresent("org.springframework.boot.actuate.endpoint.Access", null);
+    Map<String, String> off = new LinkedHashMap<>();
+    for (String[] endpoint : UNMASKED) {
+      String prefix = "management.endpoint." + endpoint[0];
+      if (!Leftovers.isSet(environment, prefix)
+          && Stream.of(endpoint)
+              .skip(1)
+              .flatMap(each -> Leftovers.namesUnder(environment, each).stream())
+              .anyMatch(each -> text(environment, each).contains(token))) {
+        off.put(prefix + (hasAccess ? ".access" : ".enabled"), hasAccess ? "none" : "false");
+      }
+    }
+    return off;
+  }
+
+  /** Only the version and the lane, because Dubbo would read other labels as its own settings. */
+  private static String dubboLabels(Environment environment) {
+    SsGovernProperties settings =
+        Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
+    Map<String, String> labels = SsGovernAutoConfiguration.labelsOf(settings, environment);
+    // Dubbo ignores a label without a value.
+    return "application.version="
+        + labels.getOrDefault("version", "")
+        + ";lane="
+        + labels.getOrDefault("lane", "");
   }
 }

@@ -151,6 +151,13 @@ final class Follower implements AutoCloseable {
     return found == null ? add(service, false) : found;
   }
 
+  /** Reports to the nodes that this process has a feature. */
+  void report(String feature) {
+    if (features.add(feature)) {
+      restartPoll();
+    }
+  }
+
   /** Reports to the nodes that a client which makes calls cannot obey timeouts or retries. */
   void reportLack(String feature, String client) {
     if (obeysAttempts && features.add("no-" + feature + ":" + client)) {

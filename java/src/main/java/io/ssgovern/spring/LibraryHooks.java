@@ -17,6 +17,8 @@ import org.springframework.util.ClassUtils;
  * be absent.
  */
 final class LibraryHooks implements ImportSelector {
+  static final String DUBBO_3 = "org.apache.dubbo.common.deploy.ApplicationDeployer";
+
   private static final String SINCE_SPRING_6 = "org.springframework.aot.AotDetector";
 
   private final Environment environment;
@@ -36,6 +38,9 @@ final class LibraryHooks implements ImportSelector {
       Collections.addAll(hooks, "JavaxServletHook", "OldFeignHook");
     }
     Collections.addAll(hooks, "WebFluxHook", "RestClientHook", "WebClientHook", "GatewayHook");
+    if (ClassUtils.isPresent(DUBBO_3, null)) {
+      hooks.add("DubboHook");
+    }
     if (!Binder.get(environment).bind("ssgovern.trust-lane", Boolean.class).orElse(true)) {
       Collections.addAll(
           hooks, isJakarta ? "ServletClaims" : "JavaxServletClaims", "WebFluxClaims");

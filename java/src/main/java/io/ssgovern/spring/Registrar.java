@@ -115,13 +115,16 @@ final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered 
   }
 
   private void stop() {
+    Shutdown shutdown = new Shutdown(context);
+    boolean hadCallers = shutdown.leave();
     synchronized (changing) {
       leave();
       timer.shutdownNow();
     }
     try {
       // A caller may have chosen this instance just before it confirmed.
-      Thread.sleep(wasRegistered ? settings.drainPause().toMillis() : 0);
+      Thread.sleep(wasRegistered || hadCallers ? settings.drainPause().toMillis() : 0);
+      shutdown.finishRequests();
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }

@@ -67,12 +67,6 @@ public class SsGovernAutoConfiguration {
 
   @Bean
   Follower ssGovernFollower(SsGovernProperties settings, Environment environment, Nodes nodes) {
-    Map<String, String> labels = new HashMap<>(settings.metadata());
-    // Applications that come from Nacos or Eureka have their version and zone in the metadata.
-    String version = settings.version() == null ? labels.get("version") : settings.version();
-    labels.put("version", or(version, environment, "spring.application.version"));
-    labels.compute("zone", (name, old) -> settings.zone().isEmpty() ? old : settings.zone());
-    labels.values().removeIf(String::isEmpty);
     String service = or(settings.service(), environment, "spring.application.name");
     String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
     List<Object> scope =
@@ -80,7 +74,7 @@ public class SsGovernAutoConfiguration {
             new TreeSet<>(settings.server()), settings.namespace(), settings.group(), service);
     DiskCache cache =
         new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
-    Target.Caller caller = new Target.Caller(service, labels);
+    Target.Caller caller = new Target.Caller(service, labelsOf(settings, environment));
     return new Follower(nodes, settings.group(), caller, cache, settings.timeoutsAndRetries());
   }
 
@@ -149,6 +143,16 @@ public class SsGovernAutoConfiguration {
   @Bean
   Heartbeats ssGovernHeartbeats(ApplicationContext context, Follower follower) {
     return new Heartbeats(context, follower);
+  }
+
+  static Map<String, String> labelsOf(SsGovernProperties settings, Environment environment) {
+    Map<String, String> labels = new HashMap<>(settings.metadata());
+    // Applications that come from Nacos or Eureka have their version and zone in the metadata.
+    String version = settings.version() == null ? labels.get("version") : settings.version();
+    labels.put("version", or(version, environment, "spring.application.version"));
+    labels.compute("zone", (name, old) -> settings.zone().isEmpty() ? old : settings.zone());
+    labels.values().removeIf(String::isEmpty);
+    return labels;
   }
 
   static boolean ignoresTokenFile(Environment environment) {

@@ -67,6 +67,15 @@ final class Target {
       this.labels = labels;
     }
 
+    /** Dubbo 3 registers its own port under the application's name too. */
+    boolean servesHttp() {
+      // Spring Cloud Alibaba 2.2 describes Dubbo in the metadata of the HTTP instance.
+      return labels.keySet().stream().noneMatch(each -> each.startsWith("dubbo.metadata"))
+          || "SPRING_CLOUD".equals(labels.get("preserved.register.source"))
+          || labels.getOrDefault("dubbo.endpoints", "").contains(port + ",\"protocol\":\"rest\"")
+          || "true".equals(labels.get("ssg-http"));
+    }
+
     Instance unhealthy() {
       return new Instance(id, host, port, weight, false, zone, labels);
     }
@@ -146,7 +155,10 @@ final class Target {
 
   /** Reads a service from the answer of {@code pollServices}. */
   Target(Json service, long nowMs) {
-    this(service, nowMs, service.get("instances").list(Target::readInstance));
+    this(
+        service,
+        nowMs,
+        only(service.get("instances").list(Target::readInstance), Instance::servesHttp));
   }
 
   private Target(Json service, long nowMs, List<Instance> instances) {

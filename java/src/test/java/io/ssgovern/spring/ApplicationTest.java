@@ -10,6 +10,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -19,6 +20,7 @@ import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEve
 import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
 import org.springframework.cloud.client.serviceregistry.AutoServiceRegistration;
 import org.springframework.cloud.client.serviceregistry.Registration;
+import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.StandardEnvironment;
 
@@ -43,6 +45,35 @@ class ApplicationTest extends Fixture {
   void callsUnderWayAreFinishedUnlessTheApplicationChoosesOtherwise(String name, String expected) {
     start(name, "immediate");
     assertEquals(expected, context.getEnvironment().getProperty("server.shutdown"));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"3,1h", "2000000000,100ms"})
+  void librariesStopAfterRunningRequestsOrSpringsLimit(int busyChecks, String limit) {
+    AtomicInteger checks = new AtomicInteger();
+    Shutdown.Server server =
+        new Shutdown.Server() {
+          @Override
+          public boolean leave() {
+            return requests.add("left");
+          }
+
+          @Override
+          public boolean isIdle() {
+            return checks.incrementAndGet() > busyChecks && requests.add("idle");
+          }
+        };
+    context.registerBean(Shutdown.Server.class, () -> server);
+    context.addApplicationListener(
+        event -> {
+          if (event instanceof ContextClosedEvent) {
+            requests.add("library");
+          }
+        });
+    start("spring.lifecycle.timeout-per-shutdown-phase", limit);
+    context.close();
+    String expected = busyChecks == 3 ? "[left, idle, library]" : "[left, library]";
+    assertEquals(expected, requests.toString());
   }
 
   @Test

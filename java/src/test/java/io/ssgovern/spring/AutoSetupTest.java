@@ -63,6 +63,33 @@ class AutoSetupTest extends Fixture {
     assertEquals(1, Slips.ofGateway(context.getEnvironment()).size());
   }
 
+  @ParameterizedTest
+  @CsvSource({"${ssgovern.token},false", "another,"})
+  void endpointThatWouldShowTheTokenIsOff(String password, String expected) {
+    start(
+        AutoSetup.SETTING,
+        true,
+        "ssgovern.token",
+        "secret",
+        "spring.cloud.nacos.password",
+        password);
+    String endpoints = "management.endpoint.";
+    assertEquals(expected, context.getEnvironment().getProperty(endpoints + "nacosconfig.enabled"));
+    assertNull(context.getEnvironment().getProperty(endpoints + "sentinel.enabled"));
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "nacos://a,nacos://a?namespace=public",
+    "nacos://a?backup=b,nacos://a?backup=b&namespace=public",
+    "nacos://a?namespace=prod,nacos://a?namespace=prod",
+    "zookeeper://a,zookeeper://a"
+  })
+  void dubbosGroupDoesNotBecomeItsNamespace(String given, String expected) {
+    start(AutoSetup.SETTING, true, "dubbo.registry.group", "shop", "dubbo.registry.address", given);
+    assertEquals(expected, context.getEnvironment().getProperty("dubbo.registry.address"));
+  }
+
   @Test
   void statedTrustStaysAndEndsTheWarning() {
     start(AutoSetup.SETTING, true, AutoSetup.TRUST_LANE, true);

@@ -14,6 +14,7 @@ import java.util.HashMap;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.bind.DefaultValue;
@@ -43,6 +44,22 @@ class InputTest {
     Rules rules = new Rules(Json.parse(route.replace('\'', '"')), 0);
     assertEquals(Collections.emptyList(), rules.routes);
     assertEquals(Arrays.asList("skipped r#1: the key body:x needs a newer starter"), rules.faults);
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "dubbo.endpoints,'[{\"port\":80,\"protocol\":\"tri\"}]',0",
+    "dubbo.endpoints,'[{\"port\":81,\"protocol\":\"rest\"}]',0",
+    "dubbo.endpoints,'[{\"port\":80,\"protocol\":\"rest\"}]',1",
+    "preserved.register.source,SPRING_CLOUD,1",
+    "ssg-http,true,1"
+  })
+  void dubbosInstanceIsSkippedUnlessItServesHttp(String label, String value, int expected) {
+    Object labels = Json.object("dubbo.metadata.revision", "1", label, value);
+    Object service =
+        Json.object(
+            "instances", Arrays.asList(Json.object("port", 80, "weight", 1, "labels", labels)));
+    assertEquals(expected, new Target(Json.parse(Json.write(service)), 0).instances.size());
   }
 
   @Test
