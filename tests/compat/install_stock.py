@@ -22,6 +22,7 @@ _SPRING = {
     "alibaba": (f"-Palibaba,nacos {_BOOT_3}", "common dubbo"),
     "boot2": (f"-Palibaba,nacos {_BOOT_2}", "common dubbo"),
     "starter": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "common dubbo"),
+    "chain": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "chain"),
     "eureka": (f"-Peureka {_BOOT_4}", "common"),
     "consul": (f"-Pconsul {_BOOT_4}", "common"),
     "zookeeper": (f"-Pzookeeper {_BOOT_3}", "common zookeeper"),
