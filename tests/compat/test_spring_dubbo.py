@@ -68,7 +68,7 @@ class Shop:
         for role, page in _ROLES.items():
             self._set_role(role, page)
         self.command("access", "roles", "set", "seata", "--grant=default */seata-server read")
-        spring.token = self._token(*_ROLES, "seata")
+        spring.token = self._token(*_ROLES, "seata", "telemetry-writer")
         (item := self.site.path / "stock.yaml").write_text("title: stock\n")
         self.site.run(f"config publish {item} -g shop")
         self.site.apply(_LANE, options="")

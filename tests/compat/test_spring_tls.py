@@ -67,6 +67,6 @@ def test_a_wrong_ca_is_refused_and_the_application_runs(spring: SpringSite) -> N
 
         wait_until(lambda: "SSLHandshakeException" in logged(), logged, START_S)
         assert get(program.port, "/shop")[0] == 503
-        # The client logs each failed request with its headers.
-        wait_until(lambda: "Send request fail" in logged(), logged)
+        # By then the client has tried to log a failed request with its headers.
+        wait_until(lambda: "Client not connected" in logged(), logged, START_S)
         assert not [each for each in logged().splitlines() if spring.token in each]

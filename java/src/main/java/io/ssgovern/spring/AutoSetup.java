@@ -70,7 +70,7 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
     if (!token.isEmpty()) {
       derived.putAll(endpointsOff(environment, token));
       if (ClassUtils.isPresent("ch.qos.logback.classic.LoggerContext", null)) {
-        TokenMask.install(token);
+        TokenFilter.install(token);
       }
     }
     completeDubboAddress(environment);

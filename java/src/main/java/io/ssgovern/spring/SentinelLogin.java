@@ -72,7 +72,7 @@ final class SentinelLogin implements BeanPostProcessor {
       return bean;
     }
     BeanWrapper factory = new BeanWrapperImpl(bean);
-    Properties all = new Properties();
+    Properties all = new Unprintable();
     all.putAll(client);
     for (String each : SETTINGS) {
       Object value = factory.isReadableProperty(each) ? factory.getPropertyValue(each) : null;
@@ -89,5 +89,15 @@ final class SentinelLogin implements BeanPostProcessor {
         factory.getPropertyValue("groupId"),
         factory.getPropertyValue("dataId"),
         factory.getPropertyValue("converter"));
+  }
+
+  /** Sentinel logs a data source's properties at each change of its rules. */
+  private static final class Unprintable extends Properties {
+    private static final long serialVersionUID = 1;
+
+    @Override
+    public synchronized String toString() {
+      return "{serverAddr=" + getProperty("serverAddr") + "}";
+    }
   }
 }
