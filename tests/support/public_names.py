@@ -11,12 +11,12 @@ from importlib import import_module
 from typing import Any
 
 import click
-
-import ssgovern
 from ssgovern.api.http.openapi import openapi_document
 from ssgovern.api.http.operations import OPERATIONS
-from ssgovern.cli.app import app
 from ssgovern.node.config.keys import config_keys
+
+import ssgovern
+from ssgovern.cli.app import app
 
 
 def _python(path: str, value: object) -> Iterator[str]:

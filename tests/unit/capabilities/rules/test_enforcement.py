@@ -16,6 +16,7 @@ from ssgovern.model import Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers.reports import reported_by, reported_by_poller
 from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES
+from ssgovern.sdk.rules.enforcers.starter import DUBBO_LANES
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.model import RuleSet
 
@@ -350,3 +351,25 @@ def test_a_limit_that_matches_nothing_is_told_the_reported_names(match: str, nea
     [shortfall] = found.shortfalls
     assert f"Sentinel has reported calls to {nearest}, " in str(shortfall)
     assert "inbound" not in str(shortfall)
+
+
+@pytest.mark.parametrize(
+    ("starter", "stated", "cause"),
+    [
+        ("web", [DUBBO_LANES], "dubbo-release"),
+        ("web", [], "dubbo-tag"),
+        ("other", [DUBBO_LANES], "dubbo-tag"),
+    ],
+)
+def test_a_lane_says_where_it_ends_at_dubbo(starter: str, stated: list[str], cause: str) -> None:
+    """Regression: the status only advised to check Dubbo's version."""
+    lane = check_text("{kind: lane, name: gray, enter: [{match: {headers: {x: y}}}]}").document
+    follower = client(starter, features=reported_by_poller(stated))
+    evidence = ServiceEvidence(
+        service="orders",
+        rules=RuleSet.of([lane], 0),
+        instances=[replace(A, metadata={"dubbo.endpoints": "[]"})],
+        subscribers=[client("web (Nacos)", port="nacos")],
+        reports={lane.title: {follower.session_id: follower}},
+    )
+    assert [each.cause for each in process_statuses(lane.rules[0], lane, evidence)] == [cause]

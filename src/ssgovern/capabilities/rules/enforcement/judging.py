@@ -20,7 +20,7 @@ from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.sdk import SDK, features_of
-from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, STARTER
+from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, DUBBO_LANES, STARTER
 from ssgovern.sdk.rules.enforcers.support import Gap
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.fields import used_fields
@@ -349,7 +349,7 @@ def _of_ungoverned_callers(
         if client.session_id in governed or is_ours or is_itself or not _may_match(rule, client):
             continue
         if client.port and reaches_dubbo:
-            yield _of_dubbo(name_of(client), client.port, rule, evidence)
+            yield _of_dubbo(name_of(client), client.port, rule, evidence, client.service)
         elif client.port and isinstance(rule, LimitRule | BreakerRule | SwitchRule):
             yield from _of_java_caller(client, rule, evidence, only_gateways=only_gateways)
         elif not only_gateways:
@@ -361,7 +361,9 @@ def _of_ungoverned_callers(
             yield ProcessStatus("", "other-port", port)
 
 
-def _of_dubbo(process: str, port: str, rule: Rule, evidence: ServiceEvidence) -> ProcessStatus:
+def _of_dubbo(
+    process: str, port: str, rule: Rule, evidence: ServiceEvidence, application: str = ""
+) -> ProcessStatus:
     if withheld := evidence.withheld.get(rule.document):
         return withheld._replace(process=process)
     if replacing := _replacing(rule, evidence):
@@ -369,6 +371,11 @@ def _of_dubbo(process: str, port: str, rule: Rule, evidence: ServiceEvidence) ->
     if gaps := [each for each in DUBBO.gaps_in(rule) if each.name != "enter"]:
         cause = "unsupported" if _is_void(rule, gaps) else "partly-supported"
         return ProcessStatus(process, cause, ", ".join(map(str, gaps)))
+    if isinstance(rule, LaneRule) and not any(
+        each.service == application and DUBBO_LANES in each.features
+        for each in evidence.reports.get(rule.document, {}).values()
+    ):
+        return ProcessStatus(process, "dubbo-tag")
     # Consumers on the Nacos port do not register, so `old_consumers` cannot name the old ones.
     if port == "nacos" and isinstance(rule, RouteRule) and rule.split:
         return ProcessStatus(process, "dubbo-release", "3.3")

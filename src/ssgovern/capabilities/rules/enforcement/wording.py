@@ -274,6 +274,17 @@ CAUSES = {
             "更早的消费者会忽略这条规则，请检查它们的版本",
         ),
     ),
+    "dubbo-tag": ShortfallCause(
+        "unknown",
+        Text(
+            "the lane ends at a Dubbo call, unless the caller sets the attachment dubbo.tag",
+            "除非调用方设置了附件 dubbo.tag，否则泳道会在 Dubbo 调用处中断",
+        ),
+        Text(
+            "Add the Spring starter to the caller, which sets it. Dubbo must be 3.2 or later",
+            "请给调用方加上 Spring starter，它会设置这个附件。Dubbo 须为 3.2 或更高版本",
+        ),
+    ),
     "dubbo-replaced": ShortfallCause(
         "not-enforced",
         Text(
