@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-_PORTS = "foreign|own_ports|other_ports|clients_side_by_side|clients_in_|client_pages"
+_PORTS = "foreign|own_ports|other_ports|clients_side_by_side|clients_in_|client_pages|stock_"
 AREAS = {
     "registry": "registry|unit/(server/service|model)/|session|shard_property|leases|scenarios",
     "checks": "checks",
@@ -19,10 +19,10 @@ AREAS = {
     "nacos": f"nacos|tickets|{_PORTS}",
     "eureka": f"eureka|{_PORTS}",
     "consul": f"consul|{_PORTS}",
-    "zookeeper": "zookeeper",
+    "zookeeper": "zookeeper|stock_",
     "dns": "dns",
     "sentinel": "sentinel|rules/java|rules_in_java",
-    "spring": "spring|poll|call_vectors",
+    "spring": "spring|poll|call_vectors|stock_",
     "rules": "rule|calls|governor|asgi|hooks|shared_limits|keep_alive",
     "gateway": "gateway|proxy_(command|reporting|steering|xds)|proxied|test_compiled|envoy",
     "rollouts": "rollout",

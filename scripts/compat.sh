@@ -17,7 +17,7 @@ files=tests/compat
 .venv/bin/python tests/compat/install_spring.py
 .venv/bin/python tests/compat/install_spring_config.py
 .venv/bin/python tests/compat/install_tls.py
-.venv/bin/python tests/compat/install_faults.py
+.venv/bin/python tests/compat/install_stock.py
 
 if [ -z "${AREA:-}" ] && [ $# = 0 ]; then
     echo "==> compat: long trials with real processes"

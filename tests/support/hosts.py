@@ -26,6 +26,7 @@ class Hosts:
         self._tag = f"sg{os.getpid()}"
         self._numbers = range(1, count + 1)
         self._filtered: set[int] = set()
+        self._cut: set[tuple[int, int]] = set()
 
     def build(self) -> str:
         """Create the machines; return the reason if that fails."""
@@ -73,6 +74,7 @@ class Hosts:
         """Drop all packets from one machine to another."""
         entry = f"neigh replace {self.address(target)} lladdr {_NOBODY} dev eth0 nud permanent"
         subprocess.run(["ip", "-n", self._name(source), *entry.split()], check=True)
+        self._cut.add((source, target))
 
     def cut(self, some: Iterable[int], others: Iterable[int]) -> None:
         """Drop all packets between two groups of machines."""
@@ -104,12 +106,10 @@ class Hosts:
         """Undo all cuts and firewall rules."""
         while self._filtered:
             self._nft(self._filtered.pop(), "delete table inet faults")
-        for number in self._numbers:
-            for other in self._numbers:
-                entry = f"neigh del {self.address(other)} dev eth0"
-                command = ["ip", "-n", self._name(number), *entry.split()]
-                # A machine has no entry for itself or for peers it never contacted.
-                subprocess.run(command, capture_output=True, check=False)
+        while self._cut:
+            source, target = self._cut.pop()
+            entry = f"neigh del {self.address(target)} dev eth0"
+            subprocess.run(["ip", "-n", self._name(source), *entry.split()], check=True)
 
     # --- running code on a machine ---------------------------------------------------------
 

@@ -33,6 +33,7 @@ func main() {
 	host := os.Getenv("HOST")
 	settings := vo.NacosClientParam{ClientConfig: constant.NewClientConfig(
 		constant.WithUsername("shop"), constant.WithPassword(os.Getenv("SHOP_TOKEN")),
+		constant.WithNotLoadCacheAtStart(true),
 	)}
 	for _, node := range strings.Split(os.Getenv("NODES"), ",") {
 		settings.ServerConfigs = append(settings.ServerConfigs, *constant.NewServerConfig(node, 8848))

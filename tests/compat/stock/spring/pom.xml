@@ -79,6 +79,13 @@
         <dependency>
           <groupId>com.alibaba.cloud</groupId>
           <artifactId>spring-cloud-starter-alibaba-seata</artifactId>
+          <!-- In the release for Boot 2.7, Dubbo's filter brings a second, older Seata. -->
+          <exclusions>
+            <exclusion>
+              <groupId>io.seata</groupId>
+              <artifactId>seata-core</artifactId>
+            </exclusion>
+          </exclusions>
         </dependency>
         <dependency>
           <groupId>org.apache.dubbo</groupId>

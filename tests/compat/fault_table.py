@@ -1,0 +1,132 @@
+"""The table of faults and clients. Run this file to write it into the manual from the last report.
+
+test_stock_applications.py adds each column to the report as soon as it has measured it. Pass
+`--without-times` if other work kept the machine busy during that run.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from typing import NamedTuple
+
+from pages import ROOT
+
+REPORT = ROOT / ".reports/compat/faults.json"
+_LANGUAGES = ("en", "zh")
+_ROWS = {
+    "alibaba": ("Spring Cloud Alibaba", "Spring Cloud Alibaba"),
+    "boot2": ("The same on Boot 2.7", "同上，Boot 2.7"),
+    "starter": ("The same with our starter", "同上，使用我们的 starter"),
+    "eureka": ("Eureka and Config", "Eureka 和 Config"),
+    "consul": ("Spring Cloud Consul", "Spring Cloud Consul"),
+    "zookeeper": ("Spring Cloud Zookeeper", "Spring Cloud Zookeeper"),
+    "go": ("Nacos, Go", "Nacos，Go"),
+    "python": ("Nacos, Python", "Nacos，Python"),
+    "dns": ("DNS", "DNS"),
+    "gateway": ("The gateway", "网关"),
+}
+_TABLES = (
+    {
+        "killed": ("Killed", "被杀"),
+        "paused": ("Paused", "暂停"),
+        "cut_off": ("Cut off", "被隔离"),
+        "full_disk": ("Full disk", "磁盘写满"),
+        "large_packets": ("Large packets lost", "大包丢失"),
+        "lost_majority": ("Majority lost", "失去多数"),
+        "all_restart": ("All restart", "全部重启"),
+        "restore": ("Restore", "从备份恢复"),
+    },
+    {
+        "change": ("Change of configuration", "修改配置"),
+        "deployment": ("Deployment", "部署"),
+        "stop": ("Stop under calls", "调用中停止"),
+    },
+)
+_WORDS = {
+    "client": ("Client", "客户端"),
+    "repaired": ("Until repaired", "直到修复"),
+    "unlisted": ("unlisted", "曾离开列表"),
+    "unharmed": ("no failure", "无失败"),
+    "up": ("up", "正常"),
+    "down": ("**down**", "**异常**"),
+}
+_TABLE = re.compile(r"^\| (?:Client|客户端) \|.*\n(?:\|.*\n)+", re.MULTILINE)
+
+
+class Cell(NamedTuple):
+    """What one fault did to one client."""
+
+    delay_s: int | None
+    """How long the change took to arrive, or None if it arrived only after the repair."""
+    calls: int
+    transactions: int
+    lookups: int
+    """This and the two fields before it count failures."""
+    unlisted: bool
+    """Whether a running instance was missing from a list."""
+    down: bool
+    """Whether the application's health check failed."""
+    health_s: float | None
+    """The duration of the slowest health check, if the application has one."""
+
+    @property
+    def harm(self) -> set[str]:
+        names = ("calls", "transactions", "lookups", "unlisted", "down")
+        return {name for name in names if getattr(self, name)}
+
+    def text(self, language: int = 0, *, has_times: bool = True) -> str:
+        counts = zip((self.calls, self.transactions, self.lookups), "CTL", strict=True)
+        parts = []
+        if self.delay_s is None:
+            parts.append(_WORDS["repaired"][language])
+        elif has_times:
+            parts.append(f"{self.delay_s} s")
+        parts += [f"{count} {unit}" for count, unit in counts if count]
+        if self.unlisted:
+            parts.append(_WORDS["unlisted"][language])
+        outcome = ", ".join(parts) or _WORDS["unharmed"][language]
+        if self.health_s is None:
+            return outcome
+        health = _WORDS["down" if self.down else "up"][language]
+        return f"{outcome}; {health} {self.health_s} s" if has_times else f"{outcome}; {health}"
+
+
+def _columns() -> dict[str, dict[str, Cell]]:
+    columns = json.loads(REPORT.read_text()) if REPORT.exists() else {}
+    return {
+        name: {row: Cell(*cell) for row, cell in cells.items()} for name, cells in columns.items()
+    }
+
+
+def report(column: str, cells: dict[str, Cell]) -> None:
+    REPORT.parent.mkdir(parents=True, exist_ok=True)
+    REPORT.write_text(json.dumps(_columns() | {column: cells}))
+
+
+def _table(titles: dict[str, tuple[str, str]], language: int) -> str:
+    columns, has_times = [_columns()[name] for name in titles], "--without-times" not in sys.argv
+    lines = [[_WORDS["client"][language], *(title[language] for title in titles.values())]]
+    for row, title in _ROWS.items():
+        if all(row in cells for cells in columns):
+            texts = (cells[row].text(language, has_times=has_times) for cells in columns)
+            lines.append([title[language], *texts])
+    head, *rows = (f"| {' | '.join(line)} |\n" for line in lines)
+    return "".join((head, "|---" * len(lines[0]) + "|\n", *rows))
+
+
+def main() -> None:
+    columns, applications = _columns(), _ROWS.keys() - {"dns", "gateway"}
+    names = (name for titles in _TABLES for name in titles)
+    if lacking := [name for name in names if not applications <= columns.get(name, {}).keys()]:
+        sys.exit(f"{REPORT} lacks a run of all applications for: {', '.join(lacking)}")
+    for language, folder in enumerate(_LANGUAGES):
+        page = ROOT / f"docs/{folder}/explanation/guarantees.md"
+        first, *rests = _TABLE.split(page.read_text("utf-8"))
+        parts = (_table(each, language) + rest for each, rest in zip(_TABLES, rests, strict=True))
+        page.write_text("".join((first, *parts)), "utf-8")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,296 @@
+"""Stock applications go through faults, a change, a deployment and a stop, and show no secret.
+
+Select a column with `-k cut_off`, and applications with `STOCK=eureka,go`. The seconds are reported
+and not asserted, because the machine may be busy; tests/sim/test_unfit_nodes_sim.py holds the node
+to its times. fault_table.py writes the manual's table from the report.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from fault_table import report
+from install_stock import BUILT
+from programs import ISOLATED
+from stock_applications import chosen
+from stock_site import LOGS, MACHINES, OPERATOR, WAIT_S_MAX, Process, StockSite
+from stock_watch import CALLS, Watch
+from support.hosts import Hosts
+from support.waiting import wait_until
+
+pytestmark = pytest.mark.timeout(2400)
+
+FAULT_S = 20
+_CALLS_IN_A_ROW = 20
+"""After this many calls to one of two instances, the caller has left the other one."""
+_OUTAGES = "lost_majority all_restart restore"
+_FAULTS = f"killed paused cut_off full_disk large_packets {_OUTAGES}"
+ADMITTED = (
+    # Seata fails a transaction whose node or shard is unavailable.
+    ("alibaba boot2 starter", _FAULTS, "transactions"),
+    # This release's health check reports the state of its connection.
+    ("boot2", _FAULTS, "down"),
+    # Curator deletes its instance and creates it again after every reconnection.
+    ("zookeeper", _FAULTS, "unlisted"),
+    # These libraries keep no list, and their health checks ask a node.
+    ("consul zookeeper", "all_restart restore", "lookups calls down"),
+    ("consul", "all_restart restore", "unlisted"),
+    # A node without a majority cannot resume a session that has instances.
+    ("zookeeper", "lost_majority", "lookups calls down"),
+    ("dns", "all_restart restore", "lookups"),
+    # Spring's load balancer caches its list for 35 s, and does not retry a call.
+    ("alibaba boot2 eureka consul zookeeper", "stop", "calls"),
+)
+"""Clients, columns, and the harm that the manual admits for them. Any other harm fails a test."""
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StockSite]:
+    if not ((BUILT / "go").exists() and shutil.which("haproxy") and shutil.which("nft")):
+        pytest.skip("needs Java, Go, haproxy and nft")
+    with ExitStack() as stack:
+        if ISOLATED and not os.access("/run", os.W_OK):
+            # `ip netns` writes there; the mount is private to `make compat`.
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
+        hosts = Hosts(MACHINES)
+        stack.callback(hosts.remove)
+        if reason := hosts.build():
+            pytest.skip(f"may not make a network: {reason}")
+        stack.enter_context(hosts.on(OPERATOR))
+        yield StockSite(hosts, tmp_path_factory.mktemp("stock"), chosen(), stack)
+
+
+@contextmanager
+def column(site: StockSite, name: str, measured: list[str]) -> Iterator[set[str]]:
+    """Report the harm during the block, and fail unless the manual admits it.
+
+    The block adds the clients that got the change only after the repair to the yielded set.
+    """
+    for watch in site.watches.values():
+        watch.reset()
+    print(f"{time.strftime('%T')} {name} begins")
+    late: set[str] = set()
+    try:
+        yield late
+    finally:
+        rows = site.processes if name in ("deployment", "stop") else site.watches
+        cells = {row: site.watches[row].cell() for row in rows}
+        cells |= {row: cells[row]._replace(delay_s=None) for row in late}
+        lines = (f"  {row:12}{cell.text()}" for row, cell in cells.items())
+        measured.append("\n".join([f"{name}: delay, failures; health check", *lines]))
+        print(measured[-1])
+    report(name, cells)
+    harm = {row: cell.harm for row, cell in cells.items()}
+    for clients, columns, kinds in ADMITTED:
+        if name in columns.split():
+            for row in harm.keys() & clients.split():
+                harm[row] -= set(kinds.split())
+    harmed = {row: (kinds, site.watches[row].errors) for row, kinds in harm.items() if kinds}
+    assert not harmed, harmed
+
+
+def killed(site: StockSite, repairs: ExitStack) -> None:
+    site.cluster.nodes[1].kill()
+    repairs.callback(site.cluster.nodes[1].start)
+
+
+def paused(site: StockSite, repairs: ExitStack) -> None:
+    site.cluster.nodes[1].send(signal.SIGSTOP)
+    repairs.callback(site.cluster.nodes[1].send, signal.SIGCONT)
+
+
+def cut_off(site: StockSite, repairs: ExitStack) -> None:
+    site.hosts.cut([1], [2, 3])
+    repairs.callback(site.hosts.heal)
+
+
+def full_disk(site: StockSite, repairs: ExitStack) -> None:
+    site.disk.fill()
+    repairs.callback(site.disk.empty)
+    # The log has reserved some space, which must be used up first.
+    site.write_until(lambda: "has a full disk" in site.cluster.nodes[1].said())
+
+
+def large_packets(site: StockSite, repairs: ExitStack) -> None:
+    peers = f"{site.hosts.address(2)}-{site.hosts.address(3)} meta length > 1400"
+    site.hosts.drop(1, inbound=f"ip saddr {peers}", outbound=f"ip daddr {peers}")
+    repairs.callback(site.hosts.heal)
+    site.write_until(lambda: "check its firewall" in site.cluster.nodes[1].said())
+
+
+def lost_majority(site: StockSite, repairs: ExitStack) -> None:
+    for number in (2, 3):
+        site.cluster.nodes[number].kill()
+        repairs.callback(site.cluster.nodes[number].start)
+
+
+def all_restart(site: StockSite, repairs: ExitStack) -> None:
+    site.cluster.kill()
+    repairs.callback(site.cluster.start)
+
+
+def restore(site: StockSite, repairs: ExitStack) -> None:
+    site.run("backup all.ssgb")
+    all_restart(site, repairs)
+    for node in site.cluster.nodes.values():
+        shutil.rmtree(node.data_dir)
+    site.run(f"restore all.ssgb --data-dir {site.cluster.nodes[1].data_dir}")
+
+
+Fault = Callable[[StockSite, ExitStack], None]
+
+
+def test_a_change_arrives(site: StockSite, measured: list[str]) -> None:
+    """Without a fault, a change reaches every client, and fails no call and no health check."""
+    with column(site, "change", measured):
+        site.change()
+        site.until_well()
+
+
+@pytest.mark.parametrize("fault", [killed, paused, cut_off, full_disk, large_packets])
+def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: list[str]) -> None:
+    """The only change during the fault reaches every client before the node is repaired."""
+    site.gather_clients()
+    with column(site, fault.__name__, measured) as late:
+        with ExitStack() as repairs:
+            fault(site, repairs)
+            site.change()
+            time.sleep(FAULT_S)
+            # A resolver asks its first address every time, so it stays at a node that answers.
+            staying = ("dns",) if fault in (cut_off, large_packets) else ()
+            site.until_none(Watch.behind, but=staying)
+            late.update(name for name in staying if site.watches[name].behind())
+        site.until_well()
+
+
+@pytest.mark.parametrize("fault", [lost_majority, all_restart, restore])
+def test_clients_outlast_an_outage(site: StockSite, fault: Fault, measured: list[str]) -> None:
+    """The only change, made as soon as the cluster accepts it, reaches every client."""
+    site.gather_clients()
+    with column(site, fault.__name__, measured):
+        with ExitStack() as repairs:
+            fault(site, repairs)
+            time.sleep(FAULT_S)
+        site.change()
+        site.until_well()
+
+
+def start_successors(site: StockSite) -> list[Process]:
+    """Start a second instance of each application, as the caller; return the first instances."""
+    old = [*site.processes.values()]
+    for process in old:
+        site.adopt(site.start(process.application))
+
+    def is_called(process: Process) -> bool:
+        successor = site.processes[process.application.name]
+        hosts = {each: {host for _, host in [*successor.watch.answers[each]]} for each in CALLS}
+        # Dubbo gives a new provider few calls, so only Feign must have reached both.
+        has_dubbo_come = process.host in hosts["dubbo"] or not process.application.is_alibaba
+        return {process.host, successor.host} <= hosts["call"] and has_dubbo_come
+
+    def uncalled() -> list[str]:
+        return [each.application.name for each in old if not is_called(each)]
+
+    wait_until(lambda: not uncalled(), uncalled, WAIT_S_MAX)
+    site.until_well()
+    return old
+
+
+def until_only_successors_answer(site: StockSite, since_s: float) -> None:
+    """Wait until no call goes to an old instance, and report how long that took."""
+
+    def has_moved(process: Process) -> bool:
+        moved = True
+        for answers in [*process.watch.answers.values()]:
+            others = [at_s for at_s, host in [*answers] if host != process.host]
+            last_s = max([since_s, *others])
+            process.watch.delay_s = max(process.watch.delay_s, last_s - since_s)
+            moved &= sum(at_s > last_s for at_s, _ in [*answers]) >= _CALLS_IN_A_ROW
+        return moved and process.watch.shown["own"] == f"{process.host}:8080"
+
+    def lagging() -> list[str]:
+        return [name for name, each in site.processes.items() if not has_moved(each)]
+
+    wait_until(lambda: not lagging(), lagging, WAIT_S_MAX)
+
+
+def test_a_deployment_loses_no_call(site: StockSite, measured: list[str]) -> None:
+    """Callers leave an instance that is taken out of service, so that it can stop unnoticed."""
+    old = start_successors(site)
+    with column(site, "deployment", measured):
+        began_s = time.monotonic()
+        for process in old:
+            for group, instance in site.instances_of(process):
+                service = process.application.service
+                site.registry.update(service, instance, group=group, enabled=False, any_owner=True)
+        until_only_successors_answer(site, began_s)
+        site.stop(old)
+        site.until_well()
+
+
+def test_a_stop_under_calls(site: StockSite, measured: list[str]) -> None:
+    """An instance deregisters at SIGTERM, and its callers move. With the starter, no call fails."""
+    old = start_successors(site)
+    with column(site, "stop", measured):
+        began_s = time.monotonic()
+        site.stop(old)
+        until_only_successors_answer(site, began_s)
+        assert not [each.application.name for each in old if site.instances_of(each)]
+        site.until_well()
+
+
+def secrets_in(site: StockSite, text: str) -> list[str]:
+    """Return the holders whose token or password is in a text, also as an HTTP login."""
+
+    def forms(secret: str) -> tuple[str, str]:
+        # A token's id is public, so its last part alone is the secret.
+        return secret[-24:], base64.b64encode(f"shop:{secret}".encode()).decode()
+
+    return [name for name, each in site.secrets.items() if any(f in text for f in forms(each))]
+
+
+def leaks_of_actuator(site: StockSite) -> dict[str, list[str]]:
+    leaks = {}
+    for name, process in site.processes.items():
+        if process.application.is_spring:
+            links = json.loads(process.fetch("actuator")[1])["_links"]
+            assert {"health", "env", "configprops"} <= links.keys()
+            for link in links.values():
+                path = link["href"].partition(":8080/")[2]
+                if not link["templated"] and path != "actuator/heapdump":
+                    status, body = process.fetch(path)
+                    assert status, f"{name} {path}: {body}"
+                    leaks[f"{name} {path}"] = secrets_in(site, body)
+    return {place: holders for place, holders in leaks.items() if holders}
+
+
+def leaks_of_files(site: StockSite) -> dict[str, list[str]]:
+    audits = (path for node in site.cluster.nodes.values() for path in node.data_dir.glob("audit*"))
+    leaks = {
+        str(path): secrets_in(site, path.read_text(errors="replace"))
+        for path in (*LOGS.rglob("*"), *audits)
+        if path.is_file() and not path.is_symlink()
+    }
+    return {place: holders for place, holders in leaks.items() if holders}
+
+
+def test_no_secret_shows(site: StockSite) -> None:
+    """No log, cache or Actuator endpoint has a token or a password, with the nodes up or down."""
+    leaks = {"up": leaks_of_actuator(site)}
+    with ExitStack() as repairs:
+        all_restart(site, repairs)
+        # Eureka's client, the slowest, fails and logs within this time.
+        time.sleep(35)
+        leaks["down"] = leaks_of_actuator(site)
+    site.until_well()
+    leaks["files"] = leaks_of_files(site)
+    assert not any(leaks.values()), leaks

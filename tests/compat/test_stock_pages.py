@@ -1,0 +1,46 @@
+"""The manual shows exactly the settings and the roles with which the stock applications run."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from install_stock import SOURCES
+from stock_applications import ALL, PAGE_OF_ROLE, PAGE_OF_SETTINGS, role_command, settings
+from support.tutorials import DOCS, blocks
+
+
+@pytest.mark.parametrize("language", ["en", "zh"])
+@pytest.mark.parametrize("name", PAGE_OF_SETTINGS)
+def test_a_page_shows_the_settings(name: str, language: str) -> None:
+    """One block of the page equals the file, so a setting cannot be added to only one of them."""
+    assert ("properties", settings(name)) in blocks(f"{language}/{PAGE_OF_SETTINGS[name]}")
+
+
+def test_every_file_of_settings_has_a_page() -> None:
+    """Only the file that opens Actuator's endpoints is not in the manual."""
+    used = {name for each in ALL for name in each.settings.split()}
+    assert used == PAGE_OF_SETTINGS.keys()
+    assert {path.stem for path in SOURCES.glob("**/*.properties")} == {*used, "actuator"}
+    assert settings("actuator").splitlines() == [
+        "management.endpoints.web.exposure.include=*",
+        "management.endpoint.health.show-details=always",
+    ]
+
+
+@pytest.mark.parametrize("language", ["en", "zh"])
+def test_the_page_shows_the_options_for_go_and_python(language: str) -> None:
+    """Beside the addresses and the login, Go has the options of the page, and Python has none."""
+    page = (DOCS / language / "migrate/nacos.md").read_text("utf-8")
+    go, python = ((SOURCES / name).read_text() for name in ("shop.go", "shop.py"))
+    shown = set(re.findall(r"constant\.With(\w+)", page))
+    assert set(re.findall(r"constant\.With(\w+)", go)) == {"Username", "Password", *shown}
+    builder = "".join(line for line in python.splitlines() if "builder" in line)
+    options = {"ClientConfigBuilder", "server_address", "username", "password", "build"}
+    assert set(re.findall(r"\.(\w+)\(", builder)) == options
+
+
+@pytest.mark.parametrize("role", PAGE_OF_ROLE)
+def test_the_chinese_page_has_the_same_role(role: str) -> None:
+    """The applications run with the roles of the English pages."""
+    assert role_command(role, "zh") == role_command(role)
