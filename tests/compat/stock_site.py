@@ -88,28 +88,25 @@ class Process:
     def __init__(self, application: Application, machine: int, host: str, program: Program) -> None:
         self.application, self.machine, self.host = application, machine, host
         self.program = program
-        self.watch = Watch()
-        self.watching = ExitStack()
-
-    def fetch(self, path: str, method: str = "GET") -> tuple[int, str]:
-        return fetch(f"http://{self.host}:8080/{path}", method)
-
-    def start_watch(self) -> None:
-        application = self.application
-        paths = {
+        self._paths = {
+            "title": "title",
             "catalog": "instances/catalog",
             "own": f"instances/{application.service}",
             "call": "call",
         }
         if application.is_spring:
-            paths["health"] = "actuator/health"
+            self._paths["health"] = "actuator/health"
         if application.is_alibaba:
-            paths |= {"dubbo": "dubbo", "transaction": "transaction"}
-        requests = {subject: partial(self.fetch, path) for subject, path in paths.items()}
-        for subject, request in (requests | {"title": self._title}).items():
-            self.watch.shown[subject] = None
-            pause_s = 0.5 if subject in CALLS else 1.0
-            repeat(self.watching, partial(self.watch.observe, subject, request), pause_s)
+            self._paths |= {"dubbo": "dubbo", "transaction": "transaction"}
+        self.watch = Watch()
+        self.watch.shown = dict.fromkeys(self._paths)
+
+    def fetch(self, path: str, method: str = "GET") -> tuple[int, str]:
+        return fetch(f"http://{self.host}:8080/{path}", method)
+
+    def observe(self, subject: str) -> None:
+        request = partial(self.fetch, self._paths[subject])
+        self.watch.observe(subject, self._title if subject == "title" else request)
 
     def _title(self) -> tuple[int, str]:
         # The Config Server's client reads a change only when it is told to.
@@ -220,7 +217,14 @@ class StockSite:
         return 200, json.dumps([f"{self.hosts.address(OPERATOR)}:{each.port}" for each in records])
 
     def _follow(self, application: Application) -> None:
-        """Notice every moment without an instance, which an application's own cache could hide."""
+        """Keep requesting the pages of whichever process of the application was adopted last."""
+
+        def observe(subject: str) -> None:
+            self.processes[application.name].observe(subject)
+
+        for subject in [*self.watches[application.name].shown]:
+            repeat(self._stack, partial(observe, subject), 0.5 if subject in CALLS else 1.0)
+        # The application's own cache could hide a moment without an instance.
         service = self._stack.enter_context(
             self.registry.subscribe(application.service, group=application.group)
         )
@@ -296,7 +300,6 @@ class StockSite:
             variables["password"] = variables["SHOP_TOKEN"]
         program = self._start(application.install(home, self._nodes), machine, home, variables)
         process = Process(application, machine, host, program)
-        self._stack.push(process.watching)
 
         def is_listed() -> bool:
             assert program.is_running, f"it has exited: see {program.log}"
@@ -310,11 +313,8 @@ class StockSite:
     def adopt(self, process: Process) -> None:
         """Watch a process in place of its predecessor, which keeps running."""
         name = process.application.name
-        if predecessor := self.processes.get(name):
-            predecessor.watching.close()
         process.watch.wanted = self._wanted()
         self.processes[name], self.watches[name] = process, process.watch
-        process.start_watch()
 
     def instances_of(self, process: Process) -> list[tuple[str, str]]:
         """Return the group and the id of the process's instances for HTTP and for Dubbo."""
