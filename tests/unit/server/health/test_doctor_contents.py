@@ -93,6 +93,7 @@ def test_gateways(
     monkeypatch.setattr(RuleStore, "listed", AsyncMock(return_value=listed))
     monkeypatch.setattr(rules, "unenforced", AsyncMock(return_value=[]))
     registry = Mock()
+    registry.services = AsyncMock(return_value=[])
     registry.configuration.groups = AsyncMock(return_value=["default"])
     followers = Canned(subscribers=[Canned(rejection=each) for each in rejections])
     registry.configuration.followers = AsyncMock(return_value=followers)
