@@ -363,7 +363,7 @@ def test_a_limit_that_matches_nothing_is_told_the_reported_names(match: str, nea
 )
 def test_a_lane_says_where_it_ends_at_dubbo(starter: str, stated: list[str], cause: str) -> None:
     """Regression: the status only advised to check Dubbo's version."""
-    lane = check_text("{kind: lane, name: gray, enter: [{match: {headers: {x: y}}}]}").document
+    lane = check_text("{kind: lane, name: gray, enter: [{at: web}]}").document
     follower = client(starter, features=reported_by_poller(stated))
     evidence = ServiceEvidence(
         service="orders",
