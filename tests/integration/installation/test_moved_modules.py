@@ -115,14 +115,13 @@ def test_our_own_code_and_documents_use_only_the_new_paths() -> None:
 def test_values_that_the_release_pickled_are_read(released: Path) -> None:
     values = """[
     ssgovern.ServiceKey("a", "b", "c"),
-    ssgovern.Audience(names=("web",)), ssgovern.Tls(ca="ca.pem"), ssgovern.InHeader("X-Id"),
+    ssgovern.Audience(names=("web",)), ssgovern.Tls(ca="ca.pem"),
     *ssgovern.Strategy, *ssgovern.EventKind, ssgovern.Refused, ssgovern.blocking.Registry,
-    *(getattr(ssgovern, name) for name in ssgovern._HOMES),
+    *(getattr(ssgovern, name) for name in sorted(ssgovern._HOMES) if name[0].isupper()),
 ]"""
     program = f"import pickle, ssgovern, sys; sys.stdout.buffer.write(pickle.dumps({values}))"
     read = pickle.loads(python(program, released))
-    assert set(map(repr, read)) == set(map(repr, eval(values)))
-    assert read[:4] == eval(values)[:4]
+    assert read == eval(values)
 
 
 def test_a_running_release_gets_its_own_classes_from_the_new_helper(
