@@ -124,8 +124,9 @@ compiled() {
 
 pure_python() {
     tests pure-python "the hot path in pure Python" env SS_GOVERN_PURE_PYTHON=1 \
-        "$bin/pytest" -m "not slow" tests/unit/{registry,replication,service,wire} \
-        tests/unit/server/node/test_{log_driver,node,shard_host,configuring}.py \
+        "$bin/pytest" -m "not slow" tests/unit/{core/registry,core/replication,server/service,wire} \
+        tests/unit/server/node/test_{log_driver,node,shard_host}.py \
+        tests/unit/capabilities/configuration/test_config{uring,uration,uration_changes}.py \
         tests/unit/server/api/test_{access_native,bad_input,hostile_clients}.py
 }
 
