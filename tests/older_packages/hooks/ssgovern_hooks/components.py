@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily
+
 from ssgovern.api.foreign.context import ProtocolContext
 from ssgovern.api.foreign.derived import DerivedItems  # noqa: F401
 from ssgovern.api.foreign.http import Dialect, Request, Response, Router, text_response
@@ -13,13 +14,12 @@ from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.console.rendering import Renderer
 from ssgovern.api.http.console.site import Site
 from ssgovern.api.native.connection import Handler  # noqa: F401
+from ssgovern.capabilities.configuration.validating.formats import ItemFormat  # noqa: F401
 from ssgovern.node.config.keys import ProtocolSection, Section, ServerConfig  # noqa: F401
 from ssgovern.node.node import Node
+from ssgovern.runtime import Runtime
 from ssgovern.service.access import Access
 from ssgovern.service.registry import RegistryService
-
-from ssgovern.capabilities.configuration.validating.formats import ItemFormat  # noqa: F401
-from ssgovern.runtime import Runtime
 from ssgovern.sim.judges.capability import Judged  # noqa: F401
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 
 from google.protobuf.struct_pb2 import Struct
+
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.bodies import Body
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import FORWARDED, SERVICE, Operation
 from ssgovern.api.http.request import ApiRequest
-
 from ssgovern.errors import ErrorCode
 from ssgovern.model import valid_key
 from ssgovern.model.topics import topic_of

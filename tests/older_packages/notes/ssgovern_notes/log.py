@@ -9,11 +9,10 @@ import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ssgovern.registry.parts import Described, Part
-from ssgovern.registry.topics import Topic
-
 from ssgovern.model import LogPosition, Outcome, ServiceKey
 from ssgovern.model.topics import topic_of
+from ssgovern.registry.parts import Described, Part
+from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import model_pb2
 

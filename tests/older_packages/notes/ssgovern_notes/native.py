@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from google.protobuf.struct_pb2 import Struct
-from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.replication.primary import Proposal
 
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.model import Outcome, ServiceKey, valid_key
+from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 

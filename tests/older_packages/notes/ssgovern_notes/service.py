@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import json
 
-from ssgovern.replication.primary import Waiter
-from ssgovern.service.registry import RegistryService
-
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
+from ssgovern.replication.primary import Waiter
+from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import log_pb2
 
 CHARS_MAX = 2_000
