@@ -84,7 +84,7 @@ def pytest_runtest_logfinish() -> None:
         gc.collect(2 if middle_collections >= 10 else 1 if young_collections >= 10 else 0)
 
 
-CI_MAY_SKIP = ("this machine has no IPv6",)
+CI_MAY_SKIP = ("this machine has no IPv6", "no jar of a real Nacos server")
 """Accepted reasons to skip in CI. A missing program is not one: `.ci/run` installs them."""
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)

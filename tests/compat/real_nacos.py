@@ -1,0 +1,112 @@
+"""Starts a real Nacos server on free ports of 127.0.0.1, with or without authentication.
+
+No package registry has the server, so `NACOS_JAR` names the `nacos-server.jar` of Nacos 2, and
+`NACOS3_JAR` that of Nacos 3. A test that needs a missing one is skipped.
+"""
+
+from __future__ import annotations
+
+import base64
+import os
+import secrets
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import httpx
+import pytest
+from programs import Program
+from support.ports import free_port
+from support.waiting import wait_until
+
+ADMIN, ADMIN_PASSWORD = "nacos", "nacos"
+_START_S_MAX = 400
+_OPENED = ("java.lang", "java.lang.reflect", "java.util")
+
+
+@dataclass(frozen=True)
+class RealNacos:
+    """A running server. Its gRPC port is 1000 above `port`."""
+
+    port: int
+    major: int
+    home: Path
+    token_key: str
+    """The value of `nacos.core.auth.plugin.nacos.token.secret.key`."""
+    http: httpx.Client
+    """Sends paths such as `/v1/cs/configs`, as the administrator if the server has one."""
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.port}/nacos"
+
+    @property
+    def access_logs(self) -> list[Path]:
+        return sorted(self.home.glob("logs/access_log*"))
+
+
+@contextmanager
+def real_nacos(
+    place: Path, major: int = 2, *, auth: bool = False, settings: Mapping[str, str] | None = None
+) -> Iterator[RealNacos]:
+    """Run Nacos with its data in `place`. `settings` override Nacos's properties.
+
+    With `auth`, clients must log in. Nacos 3 has its administrator even without `auth`, because
+    its admin routes need a login by default.
+    """
+    variable = "NACOS_JAR" if major == 2 else "NACOS3_JAR"
+    if not (jar := os.environ.get(variable)):
+        pytest.skip(f"no jar of a real Nacos server: set {variable}")
+    port, home = free_port(), place / f"nacos-{major}"
+    home.mkdir(parents=True, exist_ok=True)
+    key = "nacos.core.auth.plugin.nacos.token.secret.key"
+    properties = {
+        "nacos.standalone": "true",
+        "nacos.home": str(home),
+        "user.home": str(home),
+        "nacos.server.ip": "127.0.0.1",
+        "server.address": "127.0.0.1",
+        "server.port" if major == 2 else "nacos.server.main.port": str(port),
+        "nacos.deployment.type": "server",
+        "server.tomcat.accesslog.buffered": "false",
+        "db.pool.config.connectionTimeout": "60000",
+        "derby.language.sequence.preallocator": "1000000",
+        "nacos.core.auth.enabled": str(auth).lower(),
+        "nacos.core.auth.caching.enabled": "false",
+        "nacos.core.auth.server.identity.key": "identity",
+        "nacos.core.auth.server.identity.value": secrets.token_hex(8),
+        key: base64.b64encode(secrets.token_hex(24).encode()).decode(),
+        **(settings or {}),
+    }
+    argv = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    argv += [f"--add-opens=java.base/{each}=ALL-UNNAMED" for each in _OPENED]
+    argv += [f"-D{name}={value}" for name, value in properties.items()]
+    argv += ["-jar", str(Path(jar).resolve())]
+    log = home / "output.log"
+    program = Program(f"exec {shlex.join(argv)}", home, {"PATH": os.environ["PATH"]}, log)
+
+    def output() -> str:
+        return log.read_text(errors="replace")
+
+    def has_started() -> bool:
+        assert program.is_running, output()
+        return "started successfully" in output()
+
+    url = f"http://127.0.0.1:{port}/nacos"
+    try:
+        wait_until(has_started, output, _START_S_MAX)
+        with httpx.Client(base_url=url, trust_env=False, timeout=60) as http:
+            if auth or major > 2:
+                _log_in(http, "/v1/auth/users" if major == 2 else "/v3/auth/user")
+            yield RealNacos(port, major, home, properties[key], http)
+    finally:
+        program.kill()
+
+
+def _log_in(http: httpx.Client, users: str) -> None:
+    # From 2.4 on, the first caller chooses the administrator's password.
+    http.post(f"{users}/admin", data={"password": ADMIN_PASSWORD})
+    answer = http.post(f"{users}/login", data={"username": ADMIN, "password": ADMIN_PASSWORD})
+    http.headers["accessToken"] = answer.raise_for_status().json()["accessToken"]
