@@ -10,9 +10,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from copy import deepcopy
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.core.registry.entries import undecided
 from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, UnsupportedTypeError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.instance import instance_id
@@ -123,7 +126,7 @@ class Naming:
     """The registry as Nacos clients use it. Methods check rights and raise `SsGovernError`s."""
 
     def __init__(self, context: ProtocolContext, *, probes_persistent: bool) -> None:
-        self._probes_persistent = probes_persistent
+        self.probes_persistent = probes_persistent
         self._context = context
         self._writer = context.instance_writer
         self.dubbo = DubboGroups(context.service_cache)
@@ -205,7 +208,12 @@ class Naming:
         self, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
     ) -> bool:
         """Register a persistent instance with a check; return False if it cannot have one."""
-        if not self._probes_persistent or document.is_portless(instance):
+        if not self.probes_persistent or document.is_portless(instance):
+            return False
+        self._context.access.check(caller.principal, "register", *key)
+        items = ItemsFor.client(self._context, caller)
+        settings = await service_settings.newest_settings(items, key)
+        if settings is not None and document.cluster_of(instance) in settings.unprobed:
             return False
         try:
             await self._writer.register(caller, key, document.with_probe(instance), Lifetime())
@@ -216,6 +224,17 @@ class Naming:
             _logger.warning("%s %s will not be probed: %s", key, instance.id, error.message)
             return False
         return True
+
+    async def renew_probes(self, caller: Caller, key: ServiceKey, cluster: str) -> None:
+        """Register a cluster's persistent instances again, after its health checker has changed."""
+        for each in (await self._context.service_cache.read(key)).messages():
+            is_of_nacos = each.foreign.protocol == document.PROTOCOL and not each.lease_ms
+            is_kept = is_of_nacos and not document.is_ephemeral(each)
+            if is_kept and document.cluster_of(each) == cluster:
+                instance = undecided(deepcopy(each))
+                instance.ClearField("checks")
+                if not await self._maybe_register_probed(caller, key, instance):
+                    await self._writer.register(caller, key, instance, Lifetime())
 
     async def beat(
         self, caller: Caller, key: ServiceKey, fields: Fields, beating: document.HeartbeatTimes

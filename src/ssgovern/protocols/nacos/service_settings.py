@@ -12,7 +12,9 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
+from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
+from ssgovern.limits import NAME_CHARS_MAX
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.fields import Fields
@@ -24,7 +26,8 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 _logger = logging.getLogger("ssgovern.nacos")
 
 SettingsTopic: TypeAlias = CachedTopic[pb.ConfigVersion]
-_SUFFIX = "/nacos-service.json"
+NO_CHECKER = "NONE"
+_SUFFIX, _CHECKERS = "/nacos-service.json", "healthCheckers"
 
 
 class ServiceSettings(NamedTuple):
@@ -33,10 +36,15 @@ class ServiceSettings(NamedTuple):
     threshold: float
     """At or below this share of healthy instances, all instances are listed as healthy."""
     metadata: Mapping[str, str]
+    unprobed: tuple[str, ...] = ()
+    """The clusters whose health checker is `NONE`: their persistent instances are not probed."""
 
     def encoded(self) -> bytes:
         """Return the item's content. Raises LimitExceededError if it would not be pushed."""
-        content = json_bytes({"protectThreshold": self.threshold, "metadata": dict(self.metadata)})
+        values = {"protectThreshold": self.threshold, "metadata": dict(self.metadata)}
+        if self.unprobed:
+            values[_CHECKERS] = dict.fromkeys(self.unprobed, NO_CHECKER)
+        content = json_bytes(values)
         if len(content) > (most := config_limits.CONFIG_PUSH_BYTES_MAX // 2):
             raise LimitExceededError(f"a service's metadata may have {most} bytes", limit=most)
         return content
@@ -54,7 +62,8 @@ def read_settings(fields: Fields) -> ServiceSettings:
     threshold = fields.number("protectThreshold", 0.0)
     if not 0.0 <= threshold <= 1.0:
         raise InvalidArgumentError("protectThreshold must be 0 to 1", field="protectThreshold")
-    return ServiceSettings(threshold, fields.pairs("metadata"))
+    unprobed = sorted(name for name, kind in fields.pairs(_CHECKERS).items() if kind == NO_CHECKER)
+    return ServiceSettings(threshold, fields.pairs("metadata"), tuple(unprobed))
 
 
 def settings_item(service: ServiceKey) -> ServiceKey:
@@ -74,13 +83,29 @@ def settings_in(copy: TopicCopy[pb.ConfigVersion]) -> ServiceSettings | None:
     if ServiceSettings not in copy.rendered:
         present, settings = copy.find(""), None
         if present is not None and not present.deleted:
-            try:
-                settings = read_settings(Fields({"it": parse_json(present.content)}).inner("it"))
-            except InvalidArgumentError as error:
-                _logger.warning("ignoring %s: %s", copy.key, error.message)
+            settings = _parsed(copy.key, present.content)
         copy.rendered[ServiceSettings] = settings
     found: ServiceSettings | None = copy.rendered[ServiceSettings]
     return found
+
+
+async def newest_settings(items: ItemsFor, service: ServiceKey) -> ServiceSettings | None:
+    """Read settings from the primary, so that a write through another node already counts."""
+    item = settings_item(service)
+    if len(item.service) > NAME_CHARS_MAX:
+        return None
+    try:
+        return _parsed(item, (await items.unrestricted().version(item)).content)
+    except NotFoundError:
+        return None
+
+
+def _parsed(item: ServiceKey, content: bytes) -> ServiceSettings | None:
+    try:
+        return read_settings(Fields({"it": parse_json(content)}).inner("it"))
+    except InvalidArgumentError as error:
+        _logger.warning("ignoring %s: %s", item, error.message)
+        return None
 
 
 def threshold_in(topic: SettingsTopic | None, service: ServiceKey) -> float | None:

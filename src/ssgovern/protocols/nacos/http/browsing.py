@@ -20,15 +20,18 @@ from ssgovern.protocols.nacos.items import APP_LABEL, KEY_LABEL, TAGS_LABEL, md5
 from ssgovern.protocols.nacos.names import (
     NACOS_GROUP,
     NAMESPACES_GROUP,
+    PUBLIC,
     SpelledKey,
     our_group,
     their_group,
 )
 from ssgovern.sdk.configuration.values import ConfigVersion
-from ssgovern.server.api.foreign.http import Response
+from ssgovern.server.api.foreign.http import Response, json_bytes
 
 T = TypeVar("T")
 
+DECLARED_TYPE_LABEL = "nacosType"
+"""Holds `text` or `html` for a tool that declared it, because the item may get another type."""
 _TIMEOUT_S = limits.HTTP_FORWARD_MS / 1000.0
 
 
@@ -46,16 +49,19 @@ def matches(pattern: str, name: str) -> bool:
     return name[at:].endswith(rest[-1])
 
 
-def _described(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
+def _described(call: NacosCall, item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
     content = version.content
+    place: dict[str, object] = {"group": item.group, "tenant": item.namespace}
+    if call.version == 3:
+        place = {"groupName": item.group, "namespaceId": item.namespace or PUBLIC}
+        place |= dict.fromkeys(("createTime", "modifyTime"), version.published_at_ms)
     return {
         "id": str(version.version),
         "dataId": item.key.service,
-        "group": item.group,
-        "tenant": item.namespace,
+        **place,
         "content": (content or b"").decode(errors="replace"),
         "md5": "" if content is None else md5_of(content),
-        "type": type_shown(version),
+        "type": version.labels.get(DECLARED_TYPE_LABEL) or type_shown(version),
         "appName": version.labels.get(APP_LABEL, ""),
         "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
     }
@@ -64,12 +70,7 @@ def _described(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
 def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Sequence[T]]:
     size = min(call.fields.whole("pageSize", 0) or 100, nacos_limits.NACOS_PAGE_MAX)
     number = call.fields.whole("pageNo", 0) or 1
-    head: dict[str, object] = {
-        "totalCount": len(rows),
-        "pageNumber": number,
-        "pagesAvailable": -(-len(rows) // size),
-    }
-    return head, rows[(number - 1) * size : number * size]
+    return call.page_head(len(rows), size), rows[(number - 1) * size : number * size]
 
 
 # --- items --------------------------------------------------------------------------------
@@ -81,7 +82,10 @@ def _words(text: str) -> set[str]:
 
 def _has_attributes(version: ConfigVersion, fields: Fields) -> bool:
     """Whether a version has the requested application, and one of the tags and of the types."""
-    tags, types = _words(fields.text("config_tags")), _words(fields.text("types"))
+    tags, types = (
+        _words(fields.text("config_tags", "configTags")),
+        _words(fields.text("types", "type")),
+    )
     return (
         fields.text("appName") in ("", version.labels.get(APP_LABEL))
         and (not tags or not tags.isdisjoint(_words(version.labels.get(TAGS_LABEL, ""))))
@@ -104,7 +108,7 @@ def is_shown(call: NacosCall, key: ServiceKey, pattern: str = "*") -> bool:
 async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
     """Return the readable items that match the request's dataId, group and attributes."""
     namespace, fields = call.namespace, call.fields
-    pattern, groups = fields.text("dataId") or "*", fields.text("group") or "*"
+    pattern, groups = fields.text("dataId") or "*", fields.text("group", "groupName") or "*"
     configuration = await ItemsFor.client(call.parts.context, call.caller).configuration(namespace)
     named = [our_group(groups)]
     if "*" in groups:
@@ -124,7 +128,7 @@ async def listed(call: NacosCall) -> list[tuple[SpelledKey, ConfigVersion]]:
 
 async def search(call: NacosCall) -> Response:
     """Return a page of matching items with their contents."""
-    if call.fields.has("config_detail"):
+    if call.fields.text("config_detail", "configDetail"):
         raise unsupported("a search by content here", "use the console's search")
     head, page = _page_of(call, await listed(call))
     most = nacos_limits.NACOS_PAGE_BYTES_MAX
@@ -134,13 +138,13 @@ async def search(call: NacosCall) -> Response:
     for item, found in page:
         read = call.parts.items.read
         version = found if found.secret else await read(call.caller, item.key, found.version)
-        rows.append(_described(item, version))
+        rows.append(_described(call, item, version))
     return call.json({**head, "pageItems": rows})
 
 
 async def names(call: NacosCall) -> Response:
     """Return a namespace's items without their contents."""
-    return call.json([_described(*each) for each in await listed(call)])
+    return call.json([_described(call, *each) for each in await listed(call)])
 
 
 async def details(call: NacosCall) -> Response:
@@ -156,25 +160,33 @@ async def details(call: NacosCall) -> Response:
         "createUser": version.author,
         "modifyTime": version.published_at_ms,
     }
-    return call.json(_described(item, version) | more)
+    return call.json(_described(call, item, version) | more)
 
 
 async def beta(call: NacosCall) -> Response:
     """Return an item's version on trial."""
     item = call.item()
     version = await call.parts.items.trial(call.caller, item.key)
+    if call.version == 3:
+        if version is None or version.audience is None:
+            raise NotFoundError("Config is not in beta.", name=item.key.service)
+        addresses = ",".join(version.audience.names)
+        rule = {"type": "beta", "version": "1.0.0", "expr": addresses, "priority": 2**31 - 1}
+        gray = {"grayName": "beta", "grayRule": json_bytes(rule).decode()}
+        return call.json(_described(call, item, version) | gray | {"createUser": version.author})
     answer: dict[str, object] = {"code": 200, "message": "query beta ok", "data": None}
     if version is not None and version.audience is not None:
-        answer["data"] = {**_described(item, version), "betaIps": ",".join(version.audience.names)}
+        addresses = ",".join(version.audience.names)
+        answer["data"] = {**_described(call, item, version), "betaIps": addresses}
     return call.json(answer)
 
 
 # --- history ------------------------------------------------------------------------------
 
 
-def _entry(item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
+def _entry(call: NacosCall, item: SpelledKey, version: ConfigVersion) -> dict[str, object]:
     time = version.published_at.isoformat(timespec="milliseconds")
-    return _described(item, version) | {
+    return _described(call, item, version) | {
         "lastId": -1,
         "srcIp": "",
         "grayName": "" if version.audience is None else "beta",
@@ -191,9 +203,9 @@ async def history(call: NacosCall) -> Response:
     """Return the version `nid` with its content, or else a page of versions, newest first."""
     item, items = call.item(), call.parts.items
     if number := call.fields.whole("nid", 0):
-        return call.json(_entry(item, await items.read(call.caller, item.key, number)))
+        return call.json(_entry(call, item, await items.read(call.caller, item.key, number)))
     head, page = _page_of(call, await items.history(call.caller, item.key))
-    return call.json({**head, "pageItems": [_entry(item, each) for each in page]})
+    return call.json({**head, "pageItems": [_entry(call, item, each) for each in page]})
 
 
 async def previous(call: NacosCall) -> Response:
@@ -202,4 +214,6 @@ async def previous(call: NacosCall) -> Response:
     versions = [each for each in await items.history(call.caller, item.key) if not each.audience]
     if len(versions) < 2:
         raise NotFoundError(f"{item.key.service} has no earlier version", name=item.key.service)
-    return call.json(_entry(item, await items.read(call.caller, item.key, versions[1].version)))
+    return call.json(
+        _entry(call, item, await items.read(call.caller, item.key, versions[1].version))
+    )

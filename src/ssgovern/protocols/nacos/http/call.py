@@ -56,6 +56,11 @@ class NacosCall(NamedTuple):
         """Encode a value as JSON, and return a response as `encoded` does."""
         return self.encoded(json_bytes(value))
 
+    def page_head(self, total: int, size: int) -> dict[str, object]:
+        """Return the members that stand before `pageItems`."""
+        number, pages = self.fields.whole("pageNo", 0) or 1, -(-total // max(size, 1))
+        return {"totalCount": total, "pageNumber": number, "pagesAvailable": pages}
+
     def ok(self) -> Response:
         """Return the success response to a naming write."""
         return text_response("ok") if self.version == 1 else self.json("ok")

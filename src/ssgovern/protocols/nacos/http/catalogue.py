@@ -8,15 +8,17 @@ from typing import TypeVar
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
-from ssgovern.model import ServiceKey
+from ssgovern.model import ServiceKey, check_name
 from ssgovern.protocols.nacos import document
 from ssgovern.protocols.nacos import limits as nacos_limits
 from ssgovern.protocols.nacos.followers import app_in
 from ssgovern.protocols.nacos.http.call import NacosCall, unsupported
-from ssgovern.protocols.nacos.names import PUBLIC, their_group
+from ssgovern.protocols.nacos.names import PUBLIC, SpelledKey, their_group
 from ssgovern.protocols.nacos.service_settings import (
+    NO_CHECKER,
     NO_SETTINGS,
     ServiceSettings,
+    newest_settings,
     read_settings,
     settings_in,
     settings_item,
@@ -38,20 +40,38 @@ async def _stored(call: NacosCall, key: ServiceKey) -> ServiceSettings | None:
     return settings_in(await call.parts.context.item_cache.read(item))
 
 
+async def _newest(call: NacosCall, key: ServiceKey) -> ServiceSettings | None:
+    return await newest_settings(ItemsFor.client(call.parts.context, call.caller), key)
+
+
+def _no_service(named: SpelledKey) -> NotFoundError:
+    # nacos-controller creates a service only if it finds Nacos's first three words.
+    return NotFoundError(
+        f"service not found: {named.grouped} has no instances", service=named.key.service
+    )
+
+
+def _cluster(call: NacosCall, name: str, *, is_probed: bool) -> dict[str, object]:
+    kind = "TCP" if is_probed and call.parts.naming.probes_persistent else NO_CHECKER
+    described = {"clusterName": name, "healthChecker": {"type": kind}, "metadata": {}}
+    if call.version < 3:
+        return {"name": name, **described}
+    return {**described, "healthyCheckPort": 80, "useInstancePortForCheck": True}
+
+
 async def service(call: NacosCall) -> Response:
     """Describe a service that has instances or settings."""
     named = call.service()
     found = (await call.parts.naming.copy_of(call.caller, named.key)).messages()
     settings = await _stored(call, named.key)
     if not found and settings is None:
-        raise NotFoundError(f"service {named.grouped} has no instances", service=named.key.service)
-    checker = {"type": "TCP" if any(each.checks for each in found) else "NONE"}
+        raise _no_service(named)
+    threshold, metadata, unprobed = settings or NO_SETTINGS
     clusters = {
-        name: {"name": name, "clusterName": name, "healthChecker": checker, "metadata": {}}
-        for name in sorted(map(document.cluster_of, found))
+        name: _cluster(call, name, is_probed=name not in unprobed)
+        for name in sorted({*map(document.cluster_of, found), *unprobed})
     }
     namespace = call.written_namespace or PUBLIC
-    threshold, metadata = settings or NO_SETTINGS
     described: dict[str, object] = {
         "groupName": named.group,
         "protectThreshold": threshold,
@@ -61,7 +81,8 @@ async def service(call: NacosCall) -> Response:
     if call.version == 1:
         described |= {"namespaceId": namespace, "name": named.key.service}
         return call.json({**described, "clusters": list(clusters.values())})
-    described |= {"namespace": namespace, "serviceName": named.key.service}
+    described["namespace" if call.version == 2 else "namespaceId"] = namespace
+    described["serviceName"] = named.key.service
     is_ephemeral = all(map(document.is_ephemeral, found))
     return call.json({**described, "clusterMap": clusters, "ephemeral": is_ephemeral})
 
@@ -71,16 +92,47 @@ async def declare_service(call: NacosCall) -> Response:
     named, wanted = call.service(), read_settings(call.fields)
     call.parts.context.access.check(call.caller.principal, "register", *named.key)
     is_creation = call.request.method == "POST"
+    stored = await _newest(call, named.key)
     if is_creation and wanted == NO_SETTINGS:
+        is_empty = (await call.parts.context.service_cache.read(named.key)).is_empty
+        item = settings_item(named.key)
+        if is_empty and stored is None and len(item.service) <= limits.NAME_CHARS_MAX:
+            # Only the item shows that a service without instances exists.
+            await call.parts.items.store_for(call.caller, item, wanted.encoded())
         return call.ok()
-    stored = await _stored(call, named.key)
+    wanted = wanted._replace(unprobed=(stored or NO_SETTINGS).unprobed)
     if wanted != (stored or NO_SETTINGS):
-        if is_creation and stored is not None:
+        if is_creation and stored is not None and (stored.threshold or stored.metadata):
             raise InvalidArgumentError(
                 f"service {named.grouped} already exists: change it with PUT", field="serviceName"
             )
         content = None if wanted == NO_SETTINGS else wanted.encoded()
         await call.parts.items.store_for(call.caller, settings_item(named.key), content)
+    return call.ok()
+
+
+async def set_checker(call: NacosCall) -> Response:
+    """Turn the probes of a cluster's persistent instances off, or on again."""
+    named, fields, context = call.service(), call.fields, call.parts.context
+    context.access.check(call.caller.principal, "register", *named.key)
+    cluster = fields.required("clusterName")
+    check_name("clusterName", cluster)
+    kind = fields.inner("healthChecker").required("type").upper()
+    is_usual = kind == "TCP" and fields.flag("useInstancePort4Check", default=True)
+    if not (is_usual or kind == NO_CHECKER) or fields.pairs("metadata"):
+        raise unsupported(
+            "this health checker, or a cluster's metadata",
+            "choose NONE, or TCP on the instance's own port",
+        )
+    stored = await _newest(call, named.key)
+    if stored is None and (await context.service_cache.read(named.key)).is_empty:
+        raise _no_service(named)
+    before = stored or NO_SETTINGS
+    unprobed = {*before.unprobed} - {cluster} if is_usual else {*before.unprobed, cluster}
+    wanted = before._replace(unprobed=tuple(sorted(unprobed)))
+    if wanted != before:
+        await call.parts.items.store_for(call.caller, settings_item(named.key), wanted.encoded())
+    await call.parts.naming.renew_probes(call.caller, named.key, cluster)
     return call.ok()
 
 
@@ -109,8 +161,9 @@ async def services(call: NacosCall) -> Response:
         if group in their_group(each.group) and name in each.service
     ]
     rows = []
-    size = fields.whole("pageSize", 20)
-    for key in _page(call, keys, min(size, nacos_limits.NACOS_SUBSCRIPTIONS_MAX)):
+    usual = 100 if call.version == 3 else 20
+    size = min(fields.whole("pageSize", usual), nacos_limits.NACOS_SUBSCRIPTIONS_MAX)
+    for key in _page(call, keys, size):
         threshold = await naming.threshold(call.caller, key)
         found = (await naming.copy_of(call.caller, key)).messages()
         healthy = sum(map(document.is_healthy, found))
@@ -125,6 +178,8 @@ async def services(call: NacosCall) -> Response:
                 "triggerFlag": "true" if is_reached else "false",
             }
         )
+    if call.version == 3:
+        return call.json({**call.page_head(len(keys), size), "pageItems": rows})
     return call.json({"count": len(keys), "serviceList": rows})
 
 
@@ -158,5 +213,10 @@ async def subscribers(call: NacosCall) -> Response:
         for address, app in clients
         if app is not None
     ]
-    page = _page(call, rows, call.fields.whole("pageSize", 1000))
+    size = call.fields.whole("pageSize", 1000)
+    page = _page(call, rows, size)
+    if call.version == 3:
+        names = {"groupName": named.group, "serviceName": named.key.service}
+        page = [{**e, **names, "appName": e["app"], "address": f"{e['ip']}:0"} for e in page]
+        return call.json({**call.page_head(len(rows), size), "pageItems": page})
     return call.json({"count": len(rows), "subscribers": page})

@@ -88,6 +88,11 @@ async def publish(call: NacosCall) -> Response:
     item, headers = call.item(), call.request.headers
     in_headers = {name: headers.get(name.lower()) for name in ("casMd5", "betaIps")}
     wanted = read_publication(Fields({**in_headers, **call.fields.values}))
+    if kind := call.fields.text("type").lower():
+        # Terraform must read back the type that it wrote. Unlike a client, it also sends `desc`.
+        is_declared = kind in ("text", "html") and wanted.description is not None
+        declared = {browsing.DECLARED_TYPE_LABEL: kind if is_declared else ""}
+        wanted = wanted._replace(labels={**wanted.labels, **declared})
     await call.parts.items.publish(call.caller, item, wanted)
     return call.json(value=True)
 

@@ -63,7 +63,7 @@ async def _exists(call: NacosCall, id_: str) -> bool:
 
 
 async def _described(call: NacosCall, id_: str) -> dict[str, object]:
-    names, count = call.parts.names, 0
+    names, items_shown = call.parts.names, 0
     stored = Fields({"name": PUBLIC})
     if id_:
         version = await _as_node(call).version(ServiceKey(names.public, NAMESPACES_GROUP, id_))
@@ -72,13 +72,15 @@ async def _described(call: NacosCall, id_: str) -> dict[str, object]:
         centre = await ItemsFor.client(call.parts.context, call.caller).configuration(namespace)
         for group in await centre.groups(timeout=_TIMEOUT_S):
             items = await centre.items(group=group, timeout=_TIMEOUT_S)
-            count += sum(is_shown(call, ServiceKey(namespace, group, each.name)) for each in items)
+            items_shown += sum(
+                is_shown(call, ServiceKey(namespace, group, each.name)) for each in items
+            )
     return {
-        "namespace": id_,
+        "namespace": id_ or (PUBLIC if call.version == 3 else ""),
         "namespaceShowName": stored.text("name") or id_,
         "namespaceDesc": stored.text("description"),
         "quota": _QUOTA,
-        "configCount": count,
+        "configCount": items_shown,
         "type": _CREATED if id_ else _BUILT_IN,
     }
 
@@ -92,6 +94,12 @@ async def listing(call: NacosCall) -> Response:
         return call.json(await _exists(call, fields.text("customNamespaceId")))
     rows = [await _described(call, each) for each in await _visible(call)]
     return call.json({"code": 200, "message": None, "data": rows} if call.version == 1 else rows)
+
+
+async def count(call: NacosCall) -> Response:
+    """Return 1 if a namespace exists, and 0 otherwise."""
+    id_ = call.fields.required("namespaceId")
+    return call.json(int(id_ == PUBLIC or await _exists(call, id_)))
 
 
 async def one(call: NacosCall) -> Response:

@@ -1,6 +1,7 @@
 """The table of HTTP routes, log-in, and the errors of each API version.
 
-Invariant: only the log-in, the health routes and the way to the console work without credentials.
+Invariant: only the log-in, the routes of health and state, and the way to the console work without
+credentials.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from ssgovern.protocols.nacos.http.call import (
     NacosCall,
     NacosHandler,
     coded,
+    unsupported,
 )
 from ssgovern.protocols.nacos.http.multipart import read_multipart
 from ssgovern.protocols.nacos.shared import NacosParts
@@ -66,6 +68,7 @@ _NAMING: tuple[tuple[str, str, NacosHandler], ...] = (
 )
 ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     *((methods, f"v{n}/ns/{path}", handle) for methods, path, handle in _NAMING for n in (1, 2)),
+    ("PUT", "v1/ns/cluster", catalogue.set_checker),
     ("GET", "v1/ns/catalog/instances", services.all_instances),
     ("GET", "v1/ns/catalog/services", catalogue.services),
     ("GET", "v1/ns/service/subscribers", catalogue.subscribers),
@@ -98,7 +101,41 @@ ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     ("GET", "v3/client/cs/config", configs.read),
     ("POST", "v3/admin/cs/config", configs.publish),
     ("DELETE", "v3/admin/cs/config", configs.delete),
+    ("GET", "v3/admin/cs/config", browsing.details),
+    ("GET", "v3/admin/cs/config/list", browsing.search),
+    ("GET", "v3/admin/cs/config/beta", browsing.beta),
+    ("GET", "v3/admin/cs/history", browsing.history),
+    ("GET", "v3/admin/cs/history/list", browsing.history),
+    ("GET", "v3/admin/cs/history/previous", browsing.previous),
+    ("GET", "v3/admin/cs/history/configs", browsing.names),
     ("PUT", "v3/admin/ns/instance", services.update),
+    ("GET", "v3/admin/ns/instance", services.instance),
+    ("GET", "v3/admin/ns/instance/list", services.all_instances),
+    ("GET", "v3/admin/ns/service", catalogue.service),
+    ("GET", "v3/admin/ns/service/list", catalogue.services),
+    ("GET", "v3/admin/ns/service/subscribers", catalogue.subscribers),
+    ("GET", "v3/admin/core/namespace", namespaces.one),
+    ("GET", "v3/admin/core/namespace/list", namespaces.listing),
+    ("GET", "v3/admin/core/namespace/check", namespaces.count),
+)
+CONSOLE_ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
+    ("GET", "v3/console/core/namespace/list", namespaces.listing),
+    ("GET", "v3/console/core/namespace", namespaces.one),
+    ("POST", "v3/console/core/namespace", namespaces.create),
+    ("PUT", "v3/console/core/namespace", namespaces.edit),
+    ("DELETE", "v3/console/core/namespace", namespaces.delete),
+    ("GET", "v3/console/cs/config", browsing.details),
+    ("GET", "v3/console/cs/config/list", browsing.search),
+    ("POST", "v3/console/cs/config", configs.publish),
+    ("DELETE", "v3/console/cs/config", configs.delete),
+)
+"""Nacos 3's console serves these without the prefix `/nacos`.
+
+A tool with that prefix in its address therefore finds Nacos 2, which spells `public` as "".
+"""
+_OF_USERS = (
+    *(f"/nacos/v1/auth/{each}" for each in ("users", "roles", "permissions")),
+    *(f"/v3/auth/{e}{end}" for e in ("user", "role", "permission") for end in ("", "/list")),
 )
 _LOG_IN = ("v1/auth/login", "v1/auth/users/login", "v3/auth/user/login")
 _SERVER_ERROR = 30000, "server error"
@@ -117,6 +154,13 @@ def dialect_of(parts: NacosParts, config: ServerConfig) -> Dialect:
         router.add(methods, f"/nacos/{path}", partial(_authenticated, parts, handle, int(path[1])))
     for path in _LOG_IN:
         router.add("POST", f"/nacos/{path}", partial(_log_in, parts))
+    for methods, path, handle in CONSOLE_ROUTES:
+        router.add(methods, path, partial(_authenticated, parts, handle, 3))
+    router.add("POST", "/v3/auth/user/login", partial(_log_in, parts))
+    router.add("GET", "/nacos/v1/console/server/state", partial(_state, config, "2.5.1"))
+    router.add("GET", "/v3/console/server/state", partial(_state, config, "3.0.3"))
+    for path in _OF_USERS:
+        router.add("GET POST PUT DELETE", path, _no_users)
     router.add("GET", "/nacos/v1/ns/operator/metrics", partial(_status, parts))
     router.add("GET", "/nacos/actuator/health", partial(_health, parts))
     router.add("GET", "/nacos/v1/console/health/liveness", _liveness)
@@ -203,6 +247,18 @@ async def _log_in(parts: NacosParts, request: Request) -> Response:
         "username": user,
     }
     return Response(200, json_bytes(answer), JSON, {"cache-control": "no-store"})
+
+
+async def _state(config: ServerConfig, version: str, _request: Request) -> Response:
+    """Name the version of Nacos whose routes these follow; tools choose their API by it."""
+    mode = "cluster" if config.is_clustered else "standalone"
+    state = {"version": version, "standalone_mode": mode, "startup_mode": mode}
+    return Response(200, json_bytes({**state, "server": "ss-govern"}), JSON)
+
+
+async def _no_users(_request: Request) -> Response:
+    # After a 404, Terraform would drop the user from its state without a word.
+    raise unsupported("users, roles and permissions on this port", "use `ss-govern access`")
 
 
 async def _status(parts: NacosParts, _request: Request) -> Response:

@@ -130,12 +130,16 @@ async def instances(call: NacosCall) -> Response:
 
 
 async def all_instances(call: NacosCall) -> Response:
-    """Return a page of a service's instances, including the disabled ones."""
+    """Return a service's instances, including the disabled ones. Version 1 returns a page."""
     service, cluster = call.service(), call.fields.text("clusterName")
     size = call.fields.whole("pageSize", 20)
     start = max(call.fields.whole("pageNo", 1) - 1, 0) * size
     found = (await call.parts.naming.copy_of(call.caller, service.key)).messages()
     found = [each for each in found if cluster in ("", document.cluster_of(each))]
+    if call.version == 3:
+        if call.fields.flag("healthyOnly", default=False):
+            found = list(filter(document.is_healthy, found))
+        return call.json([document.write_instance(service, each) for each in found])
     page = [document.write_instance(service, each) for each in found[start : start + size]]
     return call.json({"count": len(found), "list": page})
 
