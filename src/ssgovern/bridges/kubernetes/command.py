@@ -24,7 +24,7 @@ from ssgovern.bridges.kubernetes.syncing import (
     WatchedLists,
 )
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
-from ssgovern.bridges.migrate.command import seconds_option
+from ssgovern.bridges.migrate.options import seconds_option
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.running import fail, repeat
 from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each

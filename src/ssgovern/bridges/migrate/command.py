@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-import os
-import ssl
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import Any, TypeVar
 
 import click
 from click.core import ParameterSource
 
 from ssgovern import limits
+from ssgovern.bridges.migrate.options import (
+    login_options,
+    open_old,
+    patterns_option,
+    seconds_option,
+)
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.running import BridgeOptions, OldRegistryLink, run_bridge
 from ssgovern.bridges.migrate.sides.consul import LOCKS_WARNING, ConsulSide
 from ssgovern.bridges.migrate.sides.eureka import EurekaSide
-from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
 from ssgovern.cli.options import Target, client_command
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, check_name
@@ -26,26 +28,7 @@ from ssgovern.runtime.real import RealRuntime
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-CREDENTIALS_VARIABLE = "SS_GOVERN_MIGRATE_CREDENTIALS"
-_CREDENTIALS_BYTES_MAX = 16 << 10
 _NAME_CHARS_MAX = 64
-
-
-def seconds_option(
-    name: str, default: float, least: float, most: float, text: str
-) -> Callable[[F], F]:
-    """Declare an option that takes a number of seconds."""
-    kind = click.FloatRange(least, most)
-    return click.option(
-        name, type=kind, default=default, show_default=True, metavar="SECONDS", help=text
-    )
-
-
-def patterns_option(name: str, variable: str, text: str) -> Callable[[F], F]:
-    """Declare a repeatable option that takes a pattern."""
-    return click.option(
-        name, variable, multiple=True, metavar="PATTERN", help=f"{text} Repeatable."
-    )
 
 
 def _bridge_options(function: F) -> F:
@@ -74,13 +57,7 @@ def _bridge_options(function: F) -> F:
             default="",
             help="Bridges with the same name share their copies.  [default: from the URL]",
         ),
-        click.option(
-            "--credentials-file",
-            metavar="PATH",
-            help="File with USER:PASSWORD, or Consul's token, for the old registry."
-            f"  [env with the value: {CREDENTIALS_VARIABLE}]",
-        ),
-        click.option("--old-ca", metavar="PATH", help="CA of the old registry's certificate."),
+        login_options,
     ]
     for declare in reversed(declared):
         function = declare(function)
@@ -217,44 +194,11 @@ def _open(
         check_name("--name", options.name)
         if len(options.name) > _NAME_CHARS_MAX:
             raise click.UsageError(f"--name may have at most {_NAME_CHARS_MAX} characters")
-    try:
-        servers = parse_servers(url, *defaults)
-    except ValueError as error:
-        example = f"http://host:{defaults[0]}{defaults[1]}"
-        raise click.UsageError(
-            f"the URL is unusable: {error}. Write it like {example}, and percent-encode a password"
-        ) from None
-    found = [
-        _read_credentials(options.credentials_file),
-        *(each.credentials for each in servers),
-        *(os.environ.get(each, "").strip() for each in (CREDENTIALS_VARIABLE, *variables)),
-    ]
-    credentials = next(filter(None, found), "")
-    if not credentials.isprintable():
-        raise click.UsageError("the credentials must be one line: USER:PASSWORD, or a token")
-    if credentials and ":" not in credentials and not variables:
-        raise click.UsageError(f"the credentials for {title} must be USER:PASSWORD")
-    tls = None
-    if any(each.is_tls for each in servers):
-        try:
-            tls = ssl.create_default_context(cafile=options.old_ca)
-        except OSError as error:
-            raise click.UsageError(f"--old-ca {options.old_ca}: {error.strerror}") from None
-    http = OldRegistryHttp(title, servers, target.timeout_s, tls)
+    http, credentials = open_old(
+        title, url, defaults, target.timeout_s, options.credentials_file, options.old_ca, *variables
+    )
+    servers = http.servers
     name = options.name or min(each.authority for each in servers)
     progress = BridgeProgress(as_json=target.json, with_time=not options.is_single)
     link = OldRegistryLink(http, f"{title.lower()}/{name}", f"{title} at {servers[0]}", progress)
     return link, credentials
-
-
-def _read_credentials(path: str | None) -> str:
-    if path is None:
-        return ""
-    try:
-        with Path(path).open("rb") as file:
-            content = file.read(_CREDENTIALS_BYTES_MAX + 1)
-    except OSError as error:
-        raise click.UsageError(f"--credentials-file {path}: {error.strerror}") from None
-    if not content.strip() or len(content) > _CREDENTIALS_BYTES_MAX:
-        raise click.UsageError(f"--credentials-file {path}: write USER:PASSWORD or a token into it")
-    return content.decode(errors="replace").strip()

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import click
 
 from ssgovern import limits
-from ssgovern.bridges.migrate.command import patterns_option, seconds_option
+from ssgovern.bridges.migrate.options import patterns_option, seconds_option
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.bridges.sites import status
 from ssgovern.bridges.sites.link import LinkOptions, SiteLink, Switchboard, remove_report

@@ -84,7 +84,7 @@ class OldRegistryHttp:
         self, title: str, servers: Sequence[OldServer], timeout_s: float, tls: ssl.SSLContext | None
     ) -> None:
         self._title = title
-        self._servers = servers
+        self.servers = servers
         self._server = servers[0]
         self._timeout_s = timeout_s
         # A bare transport, because a client would log each URL with the token in its query.
@@ -108,7 +108,7 @@ class OldRegistryHttp:
     ) -> OldAnswer:
         """Send a request that is safe to repeat. Raises OldRegistryDownError."""
         target = f"{path}?{urlencode(query)}" if query else path
-        for _ in self._servers:
+        for _ in self.servers:
             server = self._server
             try:
                 async with asyncio.timeout(self._timeout_s):
@@ -120,7 +120,7 @@ class OldRegistryHttp:
             except (OSError, httpx.RequestError, zlib.error) as error:
                 why = _why(first_cause(error), self._timeout_s)
             if server is self._server:
-                self._server = self._servers[(self._servers.index(server) + 1) % len(self._servers)]
+                self._server = self.servers[(self.servers.index(server) + 1) % len(self.servers)]
         raise OldRegistryDownError(
             f"{self._title} at {server} does not answer ({why}); check the URL and that it runs"
         )

@@ -52,7 +52,7 @@ _GONE = 410
 _NOT_FOUND_V3 = re.compile(rb'"code"\s*:\s*20004\b')
 _NOT_FOUND_V1 = re.compile(rb"no matched ip|no ips found|no service|service not found|\Aerror\Z")
 """Some versions answer 400 or 500 for a missing instance. The bare `error` is from r-nacos."""
-_CIPHER, _KEY_LABEL = "cipher-", "encryptedDataKey"
+CIPHER, _KEY_LABEL = "cipher-", "encryptedDataKey"
 _INSTANCE = "/v1/ns/instance"
 _FORM = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
 _UNKNOWN_INSTANCE = 20404
@@ -382,7 +382,7 @@ def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:
         is_as_stored = hashlib.md5(item.content, usedforsecurity=False).hexdigest() == row.get(
             "md5"
         )
-        if item.name.startswith(_CIPHER) and not (is_as_stored and row.get(_KEY_LABEL)):
+        if item.name.startswith(CIPHER) and not (is_as_stored and row.get(_KEY_LABEL)):
             # With the data key, a client would try to decrypt the content again.
             item = replace(item, is_secret=True, dropped_labels=(_KEY_LABEL,))
         items.append(item)
@@ -415,10 +415,15 @@ def nacos_fields(copy: SideInstance, ttl_ms: int) -> dict[str, str]:
 
 
 def _listing(service: str, host: Mapping[str, Any]) -> SideInstance:
+    return SideInstance(service, nacos_instance(host))
+
+
+def nacos_instance(host: Mapping[str, Any]) -> Instance:
+    """Return the instance that an entry of one of Nacos's lists describes."""
     ip, port = text_in(host.get("ip")), int(number_in(host.get("port"), 0))
     cluster = text_in(host.get("clusterName")) or _CLUSTER
     metadata = pairs_in(host.get("metadata"))
-    instance = Instance(
+    return Instance(
         id=instance_id(ip, port),
         host=ip,
         port=port,
@@ -429,10 +434,13 @@ def _listing(service: str, host: Mapping[str, Any]) -> SideInstance:
         version=version_in(metadata),
         metadata=metadata,
     )
-    return SideInstance(service, instance)
 
 
 def _place(listing: SideInstance) -> _NacosPlace:
+    return _NacosPlace(*listing.key, nacos_cluster(listing))
+
+
+def nacos_cluster(listing: SideInstance) -> str:
+    """Return an instance's cluster in Nacos. A copy's zone may need another spelling there."""
     zone = listing.instance.zone
-    cluster = _NOT_IN_CLUSTER.sub("-", zone)[:64] if listing.origin else zone
-    return _NacosPlace(*listing.key, cluster or _CLUSTER)
+    return (_NOT_IN_CLUSTER.sub("-", zone)[:64] if listing.origin else zone) or _CLUSTER
