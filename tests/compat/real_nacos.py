@@ -18,7 +18,7 @@ from pathlib import Path
 import httpx
 import pytest
 from programs import Program
-from support.ports import free_port
+from support.ports import free_port, is_unused
 from support.waiting import wait_until
 
 ADMIN, ADMIN_PASSWORD = "nacos", "nacos"
@@ -59,7 +59,7 @@ def real_nacos(
     variable = "NACOS_JAR" if major == 2 else "NACOS3_JAR"
     if not (jar := os.environ.get(variable)):
         pytest.skip(f"no jar of a real Nacos server: set {variable}")
-    port, home = free_port(), place / f"nacos-{major}"
+    port, home = _free_ports(), place / f"nacos-{major}"
     home.mkdir(parents=True, exist_ok=True)
     key = "nacos.core.auth.plugin.nacos.token.secret.key"
     properties = {
@@ -68,6 +68,7 @@ def real_nacos(
         "user.home": str(home),
         "nacos.server.ip": "127.0.0.1",
         "server.address": "127.0.0.1",
+        "nacos.remote.grpc.listen.ip": "127.0.0.1",
         "server.port" if major == 2 else "nacos.server.main.port": str(port),
         "nacos.deployment.type": "server",
         "server.tomcat.accesslog.buffered": "false",
@@ -103,6 +104,13 @@ def real_nacos(
             yield RealNacos(port, major, home, properties[key], http)
     finally:
         program.kill()
+
+
+def _free_ports() -> int:
+    """Return a port whose neighbours for Raft and gRPC, which Nacos derives, are free as well."""
+    # A random one, because servers that start together have not bound their neighbours yet.
+    ports = (free_port(20) + 1 + secrets.randbelow(18) for _ in range(20))
+    return next(e for e in ports if all(is_unused(e + step) for step in (-1000, 1000, 1001)))
 
 
 def _log_in(http: httpx.Client, users: str) -> None:

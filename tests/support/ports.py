@@ -40,7 +40,7 @@ def _claim(number: int) -> socket.socket | None:
     return claim
 
 
-def _is_unused(port: int) -> bool:
+def is_unused(port: int) -> bool:
     with socket.socket() as probe:
         # Ignore lingering connections, as servers do.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -67,7 +67,7 @@ class PortPool:
                 if len(self._remaining) < count:
                     self._remaining = self._next_block()
                 ports, self._remaining = self._remaining[:count], self._remaining[count:]
-                if all(map(_is_unused, ports)):
+                if all(map(is_unused, ports)):
                     return ports[0]
         raise AssertionError("servers listen on all ports of this process")
 
