@@ -55,7 +55,8 @@ def with_protocols(
             token = ADMIN.text if config.admin_tokens else None
             clients = {name: _client(port) for name, port in ports.items()}
             try:
-                async with ssgovern.connect(f"127.0.0.1:{stage.ready.port}", token=token) as sdk:
+                address, tls = f"127.0.0.1:{stage.ready.port}", config.tls.ca or False
+                async with ssgovern.connect(address, token=token, tls=tls) as sdk:
                     if token and not stage.node.access.state:
                         # A single node accepts users and roles once it stores an admin of its own.
                         await AccessAdministration(sdk).create_token(roles=["admin"])

@@ -1,4 +1,4 @@
-"""The mark of an instance that is a copy of one in another registry or site."""
+"""The marks of an instance or item that is a copy of one in another registry or site."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from ssgovern.model.instance import Instance
 
 ORIGIN = "ssg-origin"
 """The metadata key that marks an instance as a copy, and names the registry it came from."""
+FROM_NACOS_LABEL = "ssg-from-nacos"
+"""The label of a secret item that came from Nacos. Users from Nacos may use no other secret."""
 SITE_PREFIX = "site/"
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
 UNKNOWN_ORIGIN = "?"

@@ -119,6 +119,12 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
         MessageType.ACCESS,
         native_pb2.AccessResponse(state={"users": [{"name": "ann", "sso": True}]}),
     ),
+    "access-imported-user": (
+        MessageType.ACCESS,
+        native_pb2.AccessResponse(
+            state={"users": [{"name": "nacos", "imported": True}]}, knows_imported_users=True
+        ),
+    ),
     "access-for-backup": (MessageType.ACCESS, native_pb2.AccessResponse(for_backup=True)),
     "access-secrets": (
         MessageType.ACCESS,

@@ -5,12 +5,13 @@ reach items only through `ItemsFor`.
 
 Invariants: each request is checked against the caller's present rights. A change names the caller
 as its author, and is audited. Secret content crosses the network encrypted, and is returned only
-when asked for, to a caller with `config-read-secret`, with an audit entry.
+when asked for, to a caller with `config-read-secret`, with an audit entry. A user from Nacos reads
+and changes only the secrets that came from there.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
@@ -27,6 +28,7 @@ from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
@@ -162,10 +164,14 @@ class ItemsFor:
             return None
         return self._access.reach(self._principal, self._to_read, namespace=namespace)
 
-    def admit_to_secret(self, key: ServiceKey) -> None:
+    def check_secret(self, key: ServiceKey, labels: Container[str] = ()) -> None:
+        """Raise unless the caller may read the content of a secret version with these labels."""
+        self.check(READ if self._is_from_nacos and FROM_NACOS_LABEL in labels else READ_SECRET, key)
+
+    def admit_to_secret(self, key: ServiceKey, labels: Container[str] = ()) -> None:
         """Raise unless the caller may read a secret item's content, and audit that it does."""
         if self._access is not None:
-            self.check(READ_SECRET, key)
+            self.check_secret(key, labels)
             if self._fitness is not None and self._access.enforced:
                 most_s = self._backend.services[CONFIG].secrets_unfit_s
                 if self._fitness.unfit_s > most_s:
@@ -208,14 +214,14 @@ class ItemsFor:
         return response
 
     def _reveal(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
-        self.check(READ_SECRET, key)
+        self.check_secret(key, version.labels)
         self._keys.open(topic_of(CONFIG, key), version)
         if len(version.content) != version.size_bytes:
             raise UnavailableError(
                 f"the primary withheld the content of {key.service} from this node: give all nodes"
                 " the same cluster.secret"
             )
-        self.admit_to_secret(key)
+        self.admit_to_secret(key, version.labels)
 
     async def whole(self, key: ServiceKey, number: int, revision: int) -> pb.ConfigVersion:
         """Return a pushed version with its long or secret content, from this node if it has it."""
@@ -425,8 +431,21 @@ class ItemsFor:
             item=key_to_wire(key), version=version, secret=secret, force=force
         )
         request.version.author, request.version.credential = self._author, self._credential
+        if self._is_from_nacos:
+            await self._keep_from_nacos(key, request.version)
         await self._maybe_seal(key, request.version, was_secret if secret is None else secret)
         return request
+
+    async def _keep_from_nacos(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
+        """Raise if an item is a secret that did not come from Nacos. If it did, keep its label."""
+        versions = (await self.reading_with(PUBLISH).latest(key)).versions
+        last = next((each for each in versions if not each.deleted), None)
+        if last is None or not last.secret:
+            return
+        if FROM_NACOS_LABEL not in last.labels:
+            self.check(READ_SECRET, key)
+        if not (version.deleted or version.restores):
+            version.labels[FROM_NACOS_LABEL] = last.labels[FROM_NACOS_LABEL]
 
     async def _maybe_seal(
         self, key: ServiceKey, version: pb.ConfigVersion, secret: bool | None
@@ -452,6 +471,11 @@ class ItemsFor:
         if self._fitness is not None:
             self._fitness.check_not_alone()
         return self._backend.cluster_client
+
+    @property
+    def _is_from_nacos(self) -> bool:
+        caller = None if self._access is None else self._principal
+        return caller is not None and caller.is_from_nacos
 
     @property
     def _author(self) -> str:

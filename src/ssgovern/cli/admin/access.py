@@ -94,13 +94,20 @@ async def list_users(target: Target) -> int:
     if target.json:
         print_json(
             [
-                {"name": it.name, "roles": list(it.roles), "disabled": it.disabled, "sso": it.sso}
+                {
+                    "name": it.name,
+                    "roles": list(it.roles),
+                    "disabled": it.disabled,
+                    "sso": it.sso,
+                    "imported": it.imported,
+                }
                 for it in state.users
             ]
         )
     else:
+        marks = ("disabled", "sso", "imported")
         rows = [
-            (it.name, ", ".join(it.roles), " ".join(["disabled"] * it.disabled + ["sso"] * it.sso))
+            (it.name, ", ".join(it.roles), " ".join(each for each in marks if getattr(it, each)))
             for it in state.users
         ]
         print_table(("USER", "ROLES", ""), rows)
@@ -211,7 +218,9 @@ async def create_token(
     target: Target, roles: Sequence[str], owner: str, note: str, expires: str | None
 ) -> int:
     """Create a token and print it. It cannot be shown again."""
-    expires_at_ms = 0 if expires is None else int(time.time() * 1000) + _span_ms(expires)
+    expires_at_ms = (
+        0 if expires is None else int(time.time() * 1000) + span_ms(expires, "--expires")
+    )
     async with connected(target) as registry:
         answer = await AccessAdministration(registry).create_token(
             owner=owner, roles=roles, note=note, expires_at_ms=expires_at_ms
@@ -337,11 +346,12 @@ def _grant(text: str) -> tuple[str, str, list[str]]:
     return parts[0], parts[1], parts[2].split(",")
 
 
-def _span_ms(text: str) -> int:
+def span_ms(text: str, option: str) -> int:
+    """Parse an option's length of time, such as `90d`. Raises UsageError."""
     found = _SPAN.fullmatch(text)
     if found is None:
         raise click.UsageError(
-            f"--expires {text!r}: expected a number and s, m, h, d or w, as in 90d"
+            f"{option} {text!r}: expected a number and s, m, h, d or w, as in 90d"
         )
     return int(found[1]) * _SECONDS[found[2]] * 1000
 

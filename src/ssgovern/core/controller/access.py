@@ -9,6 +9,7 @@ change can lock everyone out.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
@@ -21,6 +22,14 @@ ADMIN = "admin"
 ANY = "*"
 SIGNED_ON = "sso:"
 """The start of `password_hash` for a person who uses single sign-on; no password matches it."""
+IMPORTED = "nacos:"
+"""The start of `password_hash` for a user from Nacos. On an older node, no password matches it."""
+BCRYPT_HASH = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
+"""The hashes that can be imported. A higher cost would hold a thread for seconds."""
+ROLES_OF_NACOS = "from-nacos."
+"""The start of the name of a role that was imported from Nacos."""
+ANONYMOUS_OF_NACOS = "from-nacos-anonymous"
+"""The role of all clients of a Nacos that had no logins."""
 TOKEN_HASH_BYTES = 32
 _PER_PART = 100
 """The maximum number of users or tokens in one log entry. Each takes at most 2 KiB."""
@@ -57,6 +66,16 @@ class User:
     password_hash: str = field(default="", repr=False)
     roles: tuple[str, ...] = ()
     disabled: bool = False
+
+    @property
+    def is_imported(self) -> bool:
+        """Whether the user came from Nacos, and so works only at the Nacos port."""
+        return self.password_hash.startswith(IMPORTED)
+
+
+def is_role_of_nacos(name: str) -> bool:
+    """Whether a role is only for Nacos's users, or for its clients without a login."""
+    return name.startswith(ROLES_OF_NACOS) or name == ANONYMOUS_OF_NACOS
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,8 +315,8 @@ def _has_admin(state: AccessState) -> bool:
     users = (
         ADMIN in user.roles and user.password_hash and not user.disabled
         for user in state.users.values()
-        # The provider may be down.
-        if not user.password_hash.startswith(SIGNED_ON)
+        # The provider may be down, and an imported user cannot administer.
+        if not user.password_hash.startswith((SIGNED_ON, IMPORTED))
     )
     tokens = (
         ADMIN in state.roles_of(token) and not token.revoked and not token.expires_at_ms
@@ -325,9 +344,9 @@ def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessD
         )
     if wanted.password_hash is not None:
         check_text("password_hash", wanted.password_hash, limits.ACCESS_PASSWORD_HASH_BYTES_MAX)
-        user = replace(user, password_hash=wanted.password_hash)
+        user = replace(user, password_hash=_hash_to_store(before, wanted.password_hash))
     if wanted.roles is not None:
-        _check_roles(state, wanted.roles, built_in)
+        _check_roles(state, wanted.roles, built_in, is_imported=user.is_imported)
         user = replace(user, roles=wanted.roles)
     if wanted.disabled is not None:
         user = replace(user, disabled=wanted.disabled)
@@ -338,6 +357,17 @@ def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessD
     if old_hash.startswith(SIGNED_ON) and old_hash != user.password_hash:
         sentence += " The password replaces single sign-on; to undo that, remove the user."
     return AccessDecision(AccessChange(users=(user,)), sentence)
+
+
+def _hash_to_store(before: User | None, hashed: str) -> str:
+    """Keep an imported user imported, and never let an import take over another user."""
+    if before is None or before.is_imported == hashed.startswith(IMPORTED):
+        return hashed
+    if before.is_imported:
+        return IMPORTED + hashed
+    raise InvalidArgumentError(
+        f"user {before.name} did not come from Nacos, and an import never changes it", field="name"
+    )
 
 
 def _remove_user(state: AccessState, name: str) -> AccessDecision:
@@ -367,6 +397,12 @@ def _add_token(state: AccessState, token: Token, now_ms: int, built_in: BuiltIn)
     _check_roles(state, token.roles, built_in)
     if token.owner and token.owner not in state.users:
         raise NotFoundError(f"there is no user {token.owner}", user=token.owner)
+    if token.owner and state.users[token.owner].is_imported:
+        raise InvalidArgumentError(
+            f"user {token.owner} came from Nacos and works only at the Nacos port, so it cannot own"
+            " a token: give the token a role instead",
+            field="owner",
+        )
     if not token.owner and not token.roles:
         raise InvalidArgumentError(
             "a token needs a role, or an owner whose roles it has", field="roles"
@@ -496,7 +532,9 @@ def _check_not_built_in(name: str, built_in: BuiltIn) -> None:
         )
 
 
-def _check_roles(state: AccessState, roles: Sequence[str], built_in: BuiltIn) -> None:
+def _check_roles(
+    state: AccessState, roles: Sequence[str], built_in: BuiltIn, *, is_imported: bool = False
+) -> None:
     if len(roles) > limits.ACCESS_ROLES_EACH_MAX:
         raise LimitExceededError(
             f"at most {limits.ACCESS_ROLES_EACH_MAX} roles for one user or token",
@@ -507,6 +545,16 @@ def _check_roles(state: AccessState, roles: Sequence[str], built_in: BuiltIn) ->
         if name not in built_in and name not in state.roles:
             there = ", ".join([*built_in, *sorted(state.roles)][:20])
             raise NotFoundError(f"there is no role {name}: there are {there}", role=name)
+        if is_role_of_nacos(name) and not is_imported:
+            raise InvalidArgumentError(
+                f"role {name} is only for users from Nacos: make a role with the grants that you"
+                " need, with `ss-govern access roles set`",
+                field="roles",
+            )
+        if name == ADMIN and is_imported:
+            raise InvalidArgumentError(
+                "a user from Nacos cannot be an admin: add a new user for that", field="roles"
+            )
 
 
 def _check_room(what: str, there: Mapping[str, object], name: str, most: int) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from ssgovern import limits
 from ssgovern.core.controller.access import (
+    IMPORTED,
     SIGNED_ON,
     AccessChange,
     AccessCommand,
@@ -56,6 +57,7 @@ def state_to_show(state: AccessState) -> access_pb2.AccessChanged:
     """Encode the state for clients, omitting password and token hashes."""
     shown = change_to_wire(state.whole())
     for user in shown.users:
+        user.imported = user.password_hash.startswith(IMPORTED)
         user.sso, user.password_hash = user.password_hash.startswith(SIGNED_ON), ""
     for token in shown.tokens:
         token.hash = b""

@@ -69,13 +69,15 @@ async def _authenticated(
 ) -> Response:
     query, headers = request.query, request.headers
     if token := query.get("token") or headers.get("x-consul-token"):
-        caller = context.callers.by_token(token, request.address)
+        caller = context.callers.by_token(token, request.address, is_tls=request.is_tls)
     else:
         authorization = headers.get("authorization", "")
         has_no_rights = context.access.enforced and not (authorization or settings.anonymous_roles)
         if has_no_rights and (empty := tokenless.empty_list(route, request)):
             return await tokenless.answer(context, request, empty)
-        caller = await context.callers.by_header(authorization, request.address)
+        caller = await context.callers.by_header(
+            authorization, request.address, is_tls=request.is_tls
+        )
     if query.get("dc", "") not in ("", settings.datacenter):
         raise rejected(500, "No path to datacenter")
     namespace = query.get("ns") or headers.get("x-consul-namespace", "")

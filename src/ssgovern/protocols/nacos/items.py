@@ -1,6 +1,6 @@
 """Reads and publishes items of the configuration centre on behalf of Nacos clients.
 
-Invariant: a caller without `config-read-secret` gets neither secret content nor its MD5.
+Invariant: a caller who may not read a secret gets neither its content nor its MD5.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
-from ssgovern.capabilities.configuration.items_for import PUBLISH, READ_SECRET, ItemsFor
+from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -176,7 +176,7 @@ class NacosItems:
             derived = None if item.derived is None else await item.derived.read()
             return "" if derived is None else md5_of(derived.content)
         if version.secret:
-            self._for(caller).check(READ_SECRET, item.key)
+            self._for(caller).check_secret(item.key, version.labels)
         cache_key = "md5", version.version
         if cache_key not in item.rendered:
             async with item.fetching:

@@ -12,6 +12,7 @@ from ssgovern.protocols.nacos.http.routes import dialect_of
 from ssgovern.protocols.nacos.items import NacosItems
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.protocols.nacos.naming import Naming
+from ssgovern.protocols.nacos.old_logins import OldLogins
 from ssgovern.protocols.nacos.service_settings import service_of
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET, NacosSettings
 from ssgovern.protocols.nacos.shared import NacosParts
@@ -25,7 +26,9 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     context, settings = await node.protocol(), node.settings
     names = NacosNames(settings.namespace)
     naming = Naming(context, probes_persistent=settings.probe_persistent)
-    parts = NacosParts(context, names, naming, NacosItems(context, names))
+    old_logins = OldLogins(context)
+    await old_logins.start()
+    parts = NacosParts(context, names, naming, NacosItems(context, names), old_logins)
     grpc = GrpcPort(parts)
 
     def followers(item: ServiceKey) -> Iterable[applied_pb2.ServiceSubscriber]:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ssgovern.protocols.nacos.items import NacosItems
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.protocols.nacos.naming import Naming
+from ssgovern.protocols.nacos.old_logins import OldLogins
 from ssgovern.server.api.foreign.context import ProtocolContext
 
 
@@ -17,3 +18,4 @@ class NacosParts(NamedTuple):
     names: NacosNames
     naming: Naming
     items: NacosItems
+    old_logins: OldLogins

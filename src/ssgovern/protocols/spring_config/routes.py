@@ -79,7 +79,9 @@ class SpringConfigRoutes:
 
     async def _environment(self, request: Request) -> Response:
         authorization = request.headers.get("authorization", "")
-        caller = await self._context.callers.by_header(authorization, request.address)
+        caller = await self._context.callers.by_header(
+            authorization, request.address, is_tls=request.is_tls
+        )
         path = {name: each.replace("(_)", "/") for name, each in request.path.items()}
         if path["profiles"].endswith((*EXTENSIONS, ".json")):
             return _failure(request, 404, _ONLY_ENVIRONMENTS)
@@ -111,7 +113,9 @@ class SpringConfigRoutes:
 
     async def _watch(self, request: Request) -> Response:
         authorization = request.headers.get("authorization", "")
-        caller = await self._context.callers.by_header(authorization, request.address)
+        caller = await self._context.callers.by_header(
+            authorization, request.address, is_tls=request.is_tls
+        )
         try:
             state = WatchRequest.model_validate(parse_json(request.body))
         except ValidationError as error:

@@ -297,7 +297,7 @@ class ZooKeeperConnection(TcpConnection):
     def _caller(self) -> Caller:
         caller, access = self._authenticated, self._context.access
         if caller is None or caller.principal is None:
-            return self._context.callers.by_token("", self.address)
+            return self._context.callers.by_token("", self.address, is_tls=self.is_tls)
         # This raises if the credentials have been revoked.
         access.allows(caller.principal, "read", self._server.tree.layout.key("-"))
         return caller
@@ -308,7 +308,9 @@ class ZooKeeperConnection(TcpConnection):
         if scheme != "digest" and self._context.access.enforced:
             raise UnauthenticatedError("use the scheme digest, with USER:PASSWORD")
         user, _, password = credentials.partition(":")
-        self._authenticated = await self._context.callers.by_password(user, password, self.address)
+        self._authenticated = await self._context.callers.by_password(
+            user, password, self.address, is_tls=self.is_tls
+        )
 
     async def _admit(self, session: ClientSession) -> None:
         """Check a client's rights; it sends its credentials only after it has resumed."""

@@ -382,6 +382,7 @@ def check_access(
     }
     actions |= {name: set(each) for name, each in built_in.items()}
     yield from _merged({node: _anonymous(each.settings, actions) for node, each in facts.items()})
+    yield from _merged({node: _plain_ports(each.settings) for node, each in facts.items()})
     yield from check_tokens(state.tokens, facts, now_ms)
     yield from check_restores(state)
 
@@ -403,6 +404,16 @@ def check_denials(entries: Iterable[AuditEntry], now_ms: int) -> Iterator[Findin
         problem = "clients were repeatedly denied a request in the last hour"
         remedy = "see `ss-govern audit`; if they need the right, give them a role that has it."
         yield Finding("denied", "advice", problem, remedy, "; ".join(often))
+
+
+def _plain_ports(settings: Mapping[str, str]) -> Iterator[Finding]:
+    for key, value in sorted(settings.items()):
+        section, _, name = key.partition(".")
+        is_on = name == "accept_plain" and value.lower() == "true" and settings.get("tls.cert")
+        if is_on and settings[f"{section}.port"] != "0":
+            problem = f"the {section} port accepts connections without TLS"
+            remedy = f"once all its clients use TLS, remove {key}."
+            yield Finding("plain-port", "advice", problem, remedy)
 
 
 def _anonymous(settings: Mapping[str, str], actions: Mapping[str, set[str]]) -> Iterator[Finding]:

@@ -49,6 +49,7 @@ _FORMAT_OF_SEALED_TOKENS = 8
 """The first format of a cluster in which every node opens sealed tokens."""
 _ISSUED_OLDER_TICKETS = "nacos"
 """The only port that gave out tickets in version 0.2, and so the only one that accepts them."""
+_HAS_IMPORTED_USERS = "nacos"
 
 
 class _PortBackend(NodeBackend):
@@ -157,13 +158,20 @@ def _context(
         keys.current,
         accepted,
         lambda: node.metadata.state.settings.format_version >= _FORMAT_OF_SEALED_TOKENS,
+        has_imported_users=name == _HAS_IMPORTED_USERS,
     )
     tls = None
     if (own := node.tls) is not None:
         files = config.tls
         is_mutual = files.client_auth == "required"
         tls = PortTls(
-            own.listener, files.cert, files.key, files.ca, is_mutual, lambda: own.material.http2
+            own.listener,
+            files.cert,
+            files.key,
+            files.ca,
+            is_mutual,
+            lambda: own.material.http2,
+            config.protocols[name].accept_plain,
         )
     on_busy = partial(node.overload.on_turned_away, f"the {name} port", Shortage.CPU)
     return ProtocolContext(
@@ -172,7 +180,14 @@ def _context(
         node.access,
         node.audit,
         Callers(
-            name, node.access, node.access_commands.passwords, tickets, runtime, roles, on_busy
+            name,
+            node.access,
+            node.access_commands.passwords,
+            tickets,
+            runtime,
+            roles,
+            on_busy,
+            has_plain_beside_tls=tls is not None and tls.accepts_plain,
         ),
         services.for_port(name),
         items,

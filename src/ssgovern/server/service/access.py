@@ -21,8 +21,10 @@ from ssgovern.core.controller.access import (
     ADMIN,
     ANY,
     EMPTY_ACCESS,
+    IMPORTED,
     AccessState,
     Grant,
+    is_role_of_nacos,
 )
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -50,6 +52,9 @@ No grant extends them to `SYSTEM_NAMESPACE`, where ss-govern keeps its own state
 to admins, and otherwise only follow from other rights (`Principal.implied`).
 """
 
+ACTIONS_OF_NACOS = ("read", "register", "write", "config-read", "config-publish")
+"""The only actions of a principal that `is_from_nacos`, whatever its roles grant."""
+
 ANYBODY = "anybody"
 """The name of a caller without credentials."""
 TOKEN_PREFIX = "ssg"
@@ -76,6 +81,8 @@ class Principal:
         "everywhere",
         "expires_at_ms",
         "implied",
+        "is_from_nacos",
+        "is_plain",
         "name",
         "refusal",
         "somewhere",
@@ -96,6 +103,13 @@ class Principal:
         did, a caller with only an implied right could query other services, and would get an empty
         result instead of a denial.
         """
+        self.is_from_nacos = False
+        """Whether this is an imported user, or the anonymous client of a Nacos without logins.
+
+        It has no right to `@` items or in `SYSTEM_NAMESPACE`, and no implied rights.
+        """
+        self.is_plain = False
+        """Whether this is the copy for plain connections (`Access.without_admin`)."""
         self.expires_at_ms = 0
         self.refusal = ""
         """Why the principal is no longer valid; empty while it is valid."""
@@ -136,6 +150,8 @@ class Access:
         self.listeners: list[OnAccess] = []
         self._principals: dict[str, Principal] = {}
         self._expiring: dict[str, Principal] = {}
+        self._plain: dict[str, Principal] = {}
+        self.has_imported_users = False
         self.enforced = required or bool(self._admin_tokens)
         self.uses = TokenUseTracker(wall_ms)
         self._nodes: dict[VerifiedNode, Principal] = {}
@@ -158,6 +174,7 @@ class Access:
             return
         self.state = state
         self.uses.forget(state.tokens)
+        self.has_imported_users = any(user.is_imported for user in state.users.values())
         was_enforced = self.enforced
         self.enforced = was_enforced or bool(state)
         changed = [each for each in self._principals.values() if self._update(each)]
@@ -176,8 +193,13 @@ class Access:
             self._notify([self._nodes.pop(verified) for verified in gone])
 
     def _notify(self, changed: Sequence[Principal], *, always: bool = False) -> None:
+        copies = [
+            self._plain[each.credential] for each in changed if each.credential in self._plain
+        ]
+        changed = [*changed, *filter(self._update, copies)]
         for principal in changed:
             if principal.refusal:
+                self._plain.pop(principal.credential, None)
                 self._principals.pop(principal.credential, None)
                 self._expiring.pop(principal.credential, None)
         if changed or always:
@@ -186,7 +208,7 @@ class Access:
 
     def _update(self, principal: Principal) -> bool:
         """Recompute a principal's rights; return whether they changed."""
-        before = principal.somewhere, principal.everywhere, principal.refusal
+        before = _rights_of(principal)
         kind, _, name = principal.credential.partition(":")
         roles: tuple[str, ...] = ()
         principal.refusal = ""
@@ -194,12 +216,13 @@ class Access:
             roles = (ADMIN,)
         elif kind == "roles":
             roles = tuple(name.split(","))
+            principal.is_from_nacos = any(map(is_role_of_nacos, roles))
         elif kind == "user":
             user = self.state.users.get(name)
             if user is None or user.disabled:
                 principal.refusal = f"user {name} is disabled" if user else f"no user {name}"
             else:
-                roles = user.roles
+                roles, principal.is_from_nacos = user.roles, user.is_imported
         else:
             roles = self._roles_of_token(principal, name)
         granted: dict[str, list[ServiceKey]] = {}
@@ -207,7 +230,11 @@ class Access:
             for grant in role.grants:
                 for action in grant.actions:
                     granted.setdefault(action, []).append(_services_of(grant))
-        principal.implied = _implied_by(granted)
+        if principal.is_plain:
+            granted.pop(ADMIN, None)
+        if principal.is_from_nacos:
+            granted = {action: granted[action] for action in ACTIONS_OF_NACOS if action in granted}
+        principal.implied = {} if principal.is_from_nacos else _implied_by(granted)
         everywhere = [action for action in ACTIONS if _EVERYTHING in granted.get(action, ())]
         principal.everywhere = tuple(everywhere)
         principal.somewhere = {
@@ -215,7 +242,7 @@ class Access:
             for action, patterns in granted.items()
             if action not in everywhere
         }
-        return before != (principal.somewhere, principal.everywhere, principal.refusal)
+        return before != _rights_of(principal)
 
     def _roles_of_token(self, principal: Principal, id_: str) -> tuple[str, ...]:
         token = self.state.tokens.get(id_)
@@ -294,6 +321,19 @@ class Access:
         """Return the principal of clients without credentials, given comma-separated roles."""
         return self._principal(ANYBODY, f"roles:{roles}")
 
+    def without_admin(self, principal: Principal) -> Principal:
+        """Return a copy of a valid principal, which follows its rights except `admin`."""
+        if principal.credential == INTERNAL:
+            raise UnauthenticatedError(_BAD_TOKEN)
+        found = self._plain.get(principal.credential)
+        if found is None:
+            found = self._plain[principal.credential] = Principal(
+                principal.name, principal.credential
+            )
+            found.is_plain = True
+            self._update(found)
+        return found
+
     def principal_of(self, credential: str, name: str = "") -> Principal:
         """Return the present rights of a `Principal.credential`; check `refusal` in the result.
 
@@ -313,9 +353,16 @@ class Access:
         return self.principal_of(f"{'config:' if id_ in self._admin_tokens else TOKEN}{id_}", name)
 
     def password_hash(self, name: str) -> str:
-        """Return a user's password hash, or "" if the user is unknown or disabled."""
+        """Return a user's password hash, or "" if the user is unknown, disabled or imported."""
         user = self.state.users.get(name)
-        return "" if user is None or user.disabled else user.password_hash
+        return "" if user is None or user.disabled or user.is_imported else user.password_hash
+
+    def imported_hash(self, name: str) -> str:
+        """Like `password_hash`, for an imported user. Only the Nacos port may use it."""
+        user = self.state.users.get(name)
+        if user is None or user.disabled or not user.is_imported:
+            return ""
+        return user.password_hash.removeprefix(IMPORTED)
 
     def _principal(self, name: str, credential: str) -> Principal:
         found = self._principals.get(credential)
@@ -389,6 +436,8 @@ class Access:
         caller = _authenticated(principal)
         if _is_reserved(caller, action, key.namespace):
             return _is_implied(caller, action, key)
+        if caller.is_from_nacos and _is_own_item(action, key.service):
+            return False
         if action in caller.everywhere:
             return True
         reach = caller.somewhere.get(action)
@@ -534,12 +583,19 @@ def check_password(password: str) -> None:
         )
 
 
+def is_weak_password(user: str, password: str) -> bool:
+    """Whether an imported password is shorter than ours may be, or trivial."""
+    rest = password.lower().replace(user.lower(), "").replace("nacos", "")
+    return len(password) < limits.ACCESS_PASSWORD_CHARS_MIN or len(set(rest)) < 4 or rest.isdigit()
+
+
 def wrong_login(password: str) -> str:
     """Return the reason for a failed login. It does not reveal which users exist."""
     reason = "name or password is wrong"
     if password == "nacos":
         reason += (
-            ": Nacos's default login does not exist here. Use a user of ss-govern, such as that of"
+            ": Nacos's default login does not exist here, unless `ss-govern migrate import-users`"
+            " brings it to the Nacos port. Or use a user of ss-govern, such as that of"
             " access.app_user"
         )
     return reason
@@ -558,11 +614,20 @@ def _authenticated(principal: Principal | None) -> Principal:
     return principal
 
 
+def _rights_of(principal: Principal) -> object:
+    return principal.somewhere, principal.everywhere, principal.refusal, principal.is_from_nacos
+
+
+def _is_own_item(action: str, name: str) -> bool:
+    """Whether an action is on one of a service's own items, such as its rules."""
+    return name.startswith("@") and action in _ON_STORED_DATA
+
+
 def _is_reserved(principal: Principal, action: str, namespace: str) -> bool:
     """Whether a principal's grants of an action do not count in a namespace."""
     return (
         namespace == SYSTEM_NAMESPACE
-        and action in _ON_STORED_DATA
+        and (action in _ON_STORED_DATA or principal.is_from_nacos)
         and ADMIN not in principal.everywhere
     )
 
@@ -571,8 +636,19 @@ def _denied(
     principal: Principal, action: str, namespace: str, service: str
 ) -> PermissionDeniedError:
     what = "everything" if (namespace, service) == (ANY, ANY) else f"{namespace}/{service}"
+    is_beyond_nacos = action not in ACTIONS_OF_NACOS or _is_own_item(
+        action, service.partition("/")[2]
+    )
     if _is_reserved(principal, action, namespace):
         advice = "that namespace holds ss-govern's own state, and is open only to admins"
+        advice += " who use TLS" if principal.is_plain else ""
+    elif principal.is_plain and action == ADMIN:
+        advice = "a plain connection never has it: use TLS"
+    elif principal.is_from_nacos and is_beyond_nacos:
+        advice = (
+            "rights from Nacos cover only instances, ordinary items and Nacos's own secrets. Use a"
+            " user or token of ss-govern"
+        )
     elif principal.credential.startswith("roles:"):
         advice = (
             "the client sent no credentials. Send those of a user or token with that right, or add"

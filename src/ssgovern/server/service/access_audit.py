@@ -56,4 +56,6 @@ def _of_user(change: native_pb2.AccessUserChange, user: User) -> list[Changed]:
         found.append(("disabled", str(user.disabled).lower(), str(change.disabled).lower()))
     if change.HasField("password"):
         found.append(NEW_PASSWORD if change.password else ("password", "", "none"))
+    elif change.password_hash not in ("", user.password_hash):
+        found.append(("password", "", "imported from Nacos"))
     return found

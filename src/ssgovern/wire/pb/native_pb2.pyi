@@ -1023,7 +1023,7 @@ class AccessUserChange(_message.Message):
     def __init__(self, name: _Optional[str] = ..., create: _Optional[bool] = ..., password: _Optional[str] = ..., password_hash: _Optional[str] = ..., set_roles: _Optional[bool] = ..., roles: _Optional[_Iterable[str]] = ..., disabled: _Optional[bool] = ..., if_password_hash: _Optional[str] = ...) -> None: ...
 
 class AccessResponse(_message.Message):
-    __slots__ = ("sentence", "token", "state", "principal", "enforced", "for_backup", "uses", "uses_minutes", "secrets")
+    __slots__ = ("sentence", "token", "state", "principal", "enforced", "for_backup", "uses", "uses_minutes", "secrets", "knows_imported_users")
     SENTENCE_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
@@ -1033,6 +1033,7 @@ class AccessResponse(_message.Message):
     USES_FIELD_NUMBER: _ClassVar[int]
     USES_MINUTES_FIELD_NUMBER: _ClassVar[int]
     SECRETS_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_IMPORTED_USERS_FIELD_NUMBER: _ClassVar[int]
     sentence: str
     token: str
     state: _access_pb2.AccessChanged
@@ -1042,7 +1043,8 @@ class AccessResponse(_message.Message):
     uses: _containers.RepeatedCompositeFieldContainer[TokenUse]
     uses_minutes: int
     secrets: AcceptedSecrets
-    def __init__(self, sentence: _Optional[str] = ..., token: _Optional[str] = ..., state: _Optional[_Union[_access_pb2.AccessChanged, _Mapping]] = ..., principal: _Optional[str] = ..., enforced: _Optional[bool] = ..., for_backup: _Optional[bool] = ..., uses: _Optional[_Iterable[_Union[TokenUse, _Mapping]]] = ..., uses_minutes: _Optional[int] = ..., secrets: _Optional[_Union[AcceptedSecrets, _Mapping]] = ...) -> None: ...
+    knows_imported_users: bool
+    def __init__(self, sentence: _Optional[str] = ..., token: _Optional[str] = ..., state: _Optional[_Union[_access_pb2.AccessChanged, _Mapping]] = ..., principal: _Optional[str] = ..., enforced: _Optional[bool] = ..., for_backup: _Optional[bool] = ..., uses: _Optional[_Iterable[_Union[TokenUse, _Mapping]]] = ..., uses_minutes: _Optional[int] = ..., secrets: _Optional[_Union[AcceptedSecrets, _Mapping]] = ..., knows_imported_users: _Optional[bool] = ...) -> None: ...
 
 class AuditRequest(_message.Message):
     __slots__ = ("limit", "before", "who", "before_ms", "bookkeeping")

@@ -104,7 +104,9 @@ class GrpcRequests:
         reason = "this node is overloaded: try again"
         return self._failure(_ERROR, payload.body.text("requestId"), _OVERLOADED, reason)
 
-    async def answer(self, payload: Payload, address: str, session: NacosSession | None) -> bytes:
+    async def answer(
+        self, payload: Payload, address: str, session: NacosSession | None, *, is_tls: bool = False
+    ) -> bytes:
         """Return the response to a request. `session` is None before the connection's setup."""
         request_id = payload.body.text("requestId")
         if session is None:
@@ -118,7 +120,7 @@ class GrpcRequests:
         context, caller = self._context, None
         try:
             caller = context.callers.by_token(
-                payload.token if context.access.enforced else "", address
+                payload.token if context.access.enforced else "", address, is_tls=is_tls
             )
             members = await handle((session, caller, payload.body))
         except (UnauthenticatedError, PermissionDeniedError) as error:

@@ -330,7 +330,9 @@ class GrpcConnection(TcpConnection):
         else:
             # Since the call arrived, the same read may have set the session up, or closed it.
             session = session or self.session
-            response = await self._grpc.requests.answer(begun, self.address, session)
+            response = await self._grpc.requests.answer(
+                begun, self.address, session, is_tls=self.is_tls
+            )
         self._respond(call, response)
         self._answered_s = self._grpc.loop.time()
         self._answering_bytes -= self._answering.pop(call)

@@ -101,7 +101,9 @@ def is_shown(call: NacosCall, key: ServiceKey, pattern: str = "*") -> bool:
     `DEFAULT_GROUP`, because a client that asks for this name reads another group.
     """
     is_namespace = (key.namespace, key.group) == (call.parts.names.public, NAMESPACES_GROUP)
-    is_unasked = key.service.startswith("@") and not pattern.startswith("@")
+    principal = call.caller.principal
+    may_ask = principal is None or not principal.is_from_nacos
+    is_unasked = key.service.startswith("@") and not (may_ask and pattern.startswith("@"))
     return not is_namespace and not is_unasked and key.group != NACOS_GROUP
 
 

@@ -31,7 +31,7 @@ from ssgovern.protocols.nacos.http.multipart import read_multipart
 from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign import tickets
-from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.callers import NO_LOGIN, Caller
 from ssgovern.server.api.foreign.http import (
     JSON,
     Dialect,
@@ -47,7 +47,7 @@ from ssgovern.server.node.config.topology import Address, parse_address
 
 _TICKET_S = tickets.LIFE_MS // 1000
 _OPEN_TICKET_S = 60
-"""The lifetime of a log-in ticket while access control is off.
+"""The lifetime of a log-in ticket while the login is not checked.
 
 It is short, so that clients log in again soon after access control is turned on.
 """
@@ -227,19 +227,25 @@ async def _authenticated(
 
 async def _caller_of(parts: NacosParts, request: Request, fields: Fields) -> Caller:
     headers, callers = request.headers, parts.context.callers
+    address, is_tls = request.address, request.is_tls
     if token := fields.text("accessToken") or headers.get("accesstoken", ""):
-        return callers.by_token(token, request.address)
+        return callers.by_token(token, address, is_tls=is_tls)
     if password := fields.text("password"):
-        return await callers.by_password(fields.text("username"), password, request.address)
-    return await callers.by_header(headers.get("authorization", ""), request.address)
+        return await callers.by_password(fields.text("username"), password, address, is_tls=is_tls)
+    return await callers.by_header(headers.get("authorization", ""), address, is_tls=is_tls)
 
 
 async def _log_in(parts: NacosParts, request: Request) -> Response:
     fields, context = _fields_of(request), parts.context
     user, password = fields.text("username"), fields.text("password")
     ttl_s = _TICKET_S if context.access.enforced else _OPEN_TICKET_S
-    ticket = await context.callers.log_in(user, password, request.address, ttl_s * 1000)
-    principal = context.callers.by_token(ticket, request.address).principal
+    address, is_tls = request.address, request.is_tls
+    ticket = await context.callers.log_in(user, password, address, ttl_s * 1000, is_tls=is_tls)
+    caller = context.callers.by_token(ticket, address, is_tls=is_tls)
+    principal = caller.principal
+    if ticket == NO_LOGIN:
+        ttl_s = _OPEN_TICKET_S
+    ticket, ttl_s = parts.old_logins.issue(caller, ttl_s) or (ticket, ttl_s)
     answer = {
         "accessToken": ticket,
         "tokenTtl": ttl_s,

@@ -133,6 +133,29 @@ class AccessAdministration:
         )
         return (await self._ask(native_pb2.AccessRequest(user=change))).sentence
 
+    async def import_user(
+        self, name: str, password_hash: str, roles: Iterable[str], stored_hash: str | None
+    ) -> str:
+        """Store a user from Nacos, unless its stored hash has changed; None for a new user."""
+        change = native_pb2.AccessUserChange(
+            name=name,
+            create=stored_hash is None,
+            password_hash=None if password_hash == stored_hash else password_hash,
+            set_roles=True,
+            roles=roles,
+            if_password_hash=stored_hash,
+        )
+        return (await self._ask(native_pb2.AccessRequest(user=change))).sentence
+
+    async def all_know_imported_users(self) -> bool:
+        """Whether every live node answers, and is new enough to log in users from Nacos."""
+        deadline = asyncio.get_running_loop().time() + _TIMEOUT_S
+        request = native_pb2.AccessRequest(question=native_pb2.AccessQuestion(uses=True))
+        answers, failed = await ask_all(
+            self._session, MessageType.ACCESS, request, native_pb2.AccessResponse, deadline
+        )
+        return not failed and all(each.knows_imported_users for each in answers)
+
     async def remove_user(self, name: str) -> str:
         """Remove a user and all its tokens."""
         return (await self._ask(native_pb2.AccessRequest(remove_user=name))).sentence

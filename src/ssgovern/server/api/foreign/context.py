@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -28,6 +28,7 @@ from ssgovern.server.service.audit import Audit
 from ssgovern.transport.admission import Admission, PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
+from ssgovern.transport.plain_or_tls import PlainOrTls
 from ssgovern.transport.tls import TlsListener
 from ssgovern.wire.pb import applied_pb2
 
@@ -42,6 +43,8 @@ class PortTls(NamedTuple):
     requires_client_certificate: bool
     http2: Callable[[], ssl.SSLContext]
     """Returns the present context for a listener that offers HTTP/2, as gRPC requires."""
+    accepts_plain: bool = False
+    """Whether the port also accepts plain connections, on the same number."""
 
 
 @dataclass(slots=True)
@@ -137,13 +140,26 @@ class ProtocolContext:
             dialect.body_bytes_max,
             self._gate,
         )
-        with self.binding(host, port):
-            await server.start(host, port, None if self.tls is None else self.tls.listener)
+        with self._accepting(None) as tls:
+            with self.binding(host, port):
+                await server.start(host, port, tls)
+            try:
+                yield
+            finally:
+                app.stop()
+                await server.stop()
+
+    @contextmanager
+    def _accepting(self, own_tls: TlsListener | None) -> Iterator[TlsListener | PlainOrTls | None]:
+        """Yield what stands between a port's sockets and its protocol; None without TLS."""
+        if self.tls is None or not self.tls.accepts_plain:
+            yield self.tls and (own_tls or self.tls.listener)
+            return
+        both = PlainOrTls(own_tls or self.tls.listener)
         try:
-            yield
+            yield both
         finally:
-            app.stop()
-            await server.stop()
+            both.stop()
 
     @asynccontextmanager
     async def serving_tcp(
@@ -164,8 +180,9 @@ class ProtocolContext:
             self.name, self.connections_max, self.descriptors, self.admission.report, self.count
         )
         accept: Callable[[], asyncio.Protocol] = partial(connection, served)
-        if self.tls is not None and not plain:
-            accept = (own_tls or self.tls.listener).accepting(accept, b"")
+        accepting = ExitStack()
+        if not plain and (tls := accepting.enter_context(self._accepting(own_tls))):
+            accept = tls.accepting(accept, b"")
         is_shared = 0 < port == self.shared_port
 
         async def bind() -> Listening:
@@ -190,5 +207,6 @@ class ProtocolContext:
             finally:
                 self.loads.connections.pop(self.name, None)
                 listening.close()
+                accepting.close()
                 if own_tls is not None:
                     own_tls.stop()

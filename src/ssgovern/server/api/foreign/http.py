@@ -154,6 +154,11 @@ class Request:
         self.is_answered = False
         """Whether `answer_together` has responded; if so, the handler's response is dropped."""
 
+    @property
+    def is_tls(self) -> bool:
+        """Whether the connection to this node uses TLS. No header changes this."""
+        return bool(self._scope["scheme"] == "https")
+
     def waiting(self, time_ms: int, check: Callable[[], None]) -> AbstractAsyncContextManager[None]:
         """Return a context manager in which a handler may wait for up to `time_ms`.
 

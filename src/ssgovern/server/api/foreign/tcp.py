@@ -33,6 +33,7 @@ class TcpConnection(asyncio.Protocol, ABC):
     def __init__(self, port: TcpPort) -> None:
         self.port = port
         self.address = "?"
+        self.is_tls = False
         self.opened_s = asyncio.get_running_loop().time()
         self.transport: asyncio.Transport | None = None
         """None unless the connection is open."""
@@ -75,6 +76,7 @@ class TcpConnection(asyncio.Protocol, ABC):
         # uvloop's transports do not derive from asyncio.Transport, hence the cast.
         opened = cast("asyncio.Transport", transport)
         self.address = (transport.get_extra_info("peername") or ("?",))[0]
+        self.is_tls = transport.get_extra_info("sslcontext") is not None
         if self.port.admit(self, opened):
             self.transport = opened
             self.on_opened(opened)

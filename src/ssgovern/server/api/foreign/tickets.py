@@ -16,6 +16,7 @@ import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from functools import lru_cache
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.core.controller.access import SIGNED_ON
@@ -38,7 +39,17 @@ _SEALED = re.compile(
     r"\.(?P<secret>[0-9a-f]{64})"
 )
 
+_IS_WEAK = {"": None, "weak": True, "strong": False}
+"""What the ticket of an imported user says after its name, so that every node can show it."""
+
 Keys = Callable[[], Sequence[bytes]]
+
+
+class TicketHolder(NamedTuple):
+    """The user whom a valid ticket names."""
+
+    user: str
+    has_weak_password: bool | None = None
 
 
 class Tickets:
@@ -51,34 +62,48 @@ class Tickets:
         current: Keys,
         accepted: Keys,
         can_seal: Callable[[], bool] = lambda: True,
+        *,
+        has_imported_users: bool = False,
     ) -> None:
         """`can_seal` returns whether every node of the cluster can open a sealed token."""
         self._can_seal = can_seal
+        self._has_imported_users = has_imported_users
         self._access = access
         self._wall_ms = wall_ms
         self._current = current
         self._accepted = accepted
 
-    def issue(self, user: str, ttl_ms: int) -> str:
+    def hash_of(self, user: str) -> str:
+        """Return the password hash of a user who may log in at this port, or ""."""
+        # An imported hash lacks its stored prefix here, so older nodes reject what it signs.
+        imported = self._access.imported_hash(user) if self._has_imported_users else ""
+        return imported or self._access.password_hash(user)
+
+    def issue(self, user: str, ttl_ms: int, is_weak: bool | None = None) -> str:
         """Return a ticket for a user whose password has just been verified."""
         assert ttl_ms <= LIFE_MS, "no node would accept the ticket"
-        name = urlsafe_b64encode(user.encode(errors="replace")).decode().rstrip("=")
+        holder = user if is_weak is None else f"{user} {'weak' if is_weak else 'strong'}"
+        name = urlsafe_b64encode(holder.encode(errors="replace")).decode().rstrip("=")
         claim = f"{TICKET_PREFIX}{name}.{self._wall_ms() + ttl_ms}"
-        hashed = self._access.password_hash(user)
+        hashed = self.hash_of(user)
         return f"{claim}.{'_'.join(_signature(key, hashed, claim) for key in self._current())}"
 
     def user_of(self, ticket: str) -> str:
         """Return the user of a valid ticket. Raises UnauthenticatedError, UnavailableError."""
+        return self.holder_of(ticket).user
+
+    def holder_of(self, ticket: str) -> TicketHolder:
+        """Like `user_of`, with what the ticket says about the password."""
         if len(ticket) > limits.FOREIGN_TICKET_CHARS_MAX or not ticket.isascii():
             raise UnauthenticatedError(_INVALID)
         claim, _, signatures = ticket.rpartition(".")
         name, _, until_ms = claim.removeprefix(TICKET_PREFIX).partition(".")
         try:
-            user = urlsafe_b64decode(f"{name}==").decode()
+            user, _, strength = urlsafe_b64decode(f"{name}==").decode().partition(" ")
             left_ms = int(until_ms) - self._wall_ms()
         except ValueError:
             raise UnauthenticatedError(_INVALID) from None
-        hashed = self._access.password_hash(user)
+        hashed = self.hash_of(user)
         is_signed = any(
             hmac.compare_digest(expected, shown)
             for expected in (_signature(key, hashed, claim) for key in self._accepted())
@@ -89,7 +114,7 @@ class Tickets:
         has_password = hashed and not hashed.startswith(SIGNED_ON)
         if not (is_signed and has_password and 0 < left_ms <= LIFE_MS_MAX):
             raise self._access.refusal(_INVALID)
-        return user
+        return TicketHolder(user, _IS_WEAK.get(strength))
 
     def seal(self, token: str, ttl_ms: int) -> str:
         """Return a ticket that stands for a token, or the token itself if it cannot be sealed."""

@@ -314,6 +314,7 @@ def _access(
         return
     if request.question.uses:
         response = access.uses.report(_connected(connection.host.registry.sessions))
+        response.knows_imported_users = True
         connection.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         return
     if request.question.secrets:

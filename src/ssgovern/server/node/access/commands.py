@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
+from ssgovern.core.controller.access import BCRYPT_HASH, IMPORTED
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.runtime import Runtime
 from ssgovern.server.node.access.passwords import Passwords
@@ -128,7 +129,8 @@ class AccessCommands:
             return await self._decide(request)
 
     async def _hash(self, user: native_pb2.AccessUserChange) -> None:
-        if user.HasField("password_hash"):
+        kind, _, imported = user.password_hash.partition(IMPORTED)
+        if user.HasField("password_hash") and (kind or not BCRYPT_HASH.fullmatch(imported)):
             raise InvalidArgumentError("send the password, not a hash", field="password_hash")
         if user.HasField("password"):
             hashed = await self.passwords.hash(user.password) if user.password else ""

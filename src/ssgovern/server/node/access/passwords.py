@@ -1,6 +1,7 @@
 """Password hashing with argon2id, in worker threads because a hash takes tens of milliseconds.
 
-The library is imported on first use, since clients and simulations lack it. The queue is bounded by
+Users from Nacos keep their bcrypt hashes, which are verified in the same threads. The libraries are
+imported on first use, since clients and simulations lack them. The queue is bounded by
 `limits.ACCESS_PASSWORDS_WAITING_MAX`, so logins cannot pile up.
 """
 
@@ -10,11 +11,13 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
 from ssgovern import limits
-from ssgovern.core.controller.access import SIGNED_ON
+from ssgovern.core.controller.access import BCRYPT_HASH, SIGNED_ON
 from ssgovern.errors import OverloadedError
 from ssgovern.server.service.access import check_password
 
 _THREADS = 2
+_BCRYPT_BYTES = 72
+"""bcrypt reads no more of a password, so Nacos has ignored the rest."""
 
 
 def hash_now(password: str, salt: bytes | None = None) -> str:
@@ -27,6 +30,11 @@ def hash_now(password: str, salt: bytes | None = None) -> str:
 
 def verify_now(hashed: str, password: str) -> bool:
     """Verify a password, blocking."""
+    if BCRYPT_HASH.fullmatch(hashed):
+        import bcrypt
+
+        return bcrypt.checkpw(password.encode()[:_BCRYPT_BYTES], hashed.encode())
+
     from argon2 import PasswordHasher
     from argon2.exceptions import InvalidHashError, VerificationError
 

@@ -132,6 +132,9 @@ class ProtocolSection(PortSection):
         Allowed("names of roles, separated by commas", several=True),
         Field(description="roles of clients without credentials, while access control is on"),
     ] = ""
+    accept_plain: Annotated[
+        bool, Field(description="with TLS, also accept plain connections, which are never admins")
+    ] = False
 
     @property
     def shared_port(self) -> int:

@@ -116,7 +116,7 @@ def test_tickets_and_passwords(tmp_path: Path) -> None:
         await access.set_user("a.n", password="another password")
         with pytest.raises(UnauthenticatedError):
             there.by_token(ticket, "::1")
-        guesses = [here.by_password("a.n", "long enough", "::1") for _ in range(6)]
+        guesses = [here.by_password("a.n", f"guess {n}", "::1") for n in range(6)]
         failures = await asyncio.gather(*guesses, return_exceptions=True)
         assert [type(each) for each in failures] == [
             *[UnauthenticatedError] * 5,
@@ -136,9 +136,9 @@ def test_a_remembered_password_is_throttled_too(tmp_path: Path) -> None:
         callers = callers_of(served, runtime=runtime)
         await access.set_user("ann", create=True, password="long enough", roles=["reader"])
         await callers.by_password("ann", "long enough", "127.0.0.1")
-        for _ in range(limits.HTTP_LOGIN_FAILURES_MAX):
+        for number in range(limits.HTTP_LOGIN_FAILURES_MAX):
             with pytest.raises(UnauthenticatedError):
-                await callers.by_password("ann", "wrong", "127.0.0.2")
+                await callers.by_password("ann", f"wrong {number}", "127.0.0.2")
         with pytest.raises(TooManyAttemptsError):
             await callers.by_password("ann", "long enough", "127.0.0.2")
         assert (await callers.by_password("ann", "long enough", "127.0.0.3")).principal

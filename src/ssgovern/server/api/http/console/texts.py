@@ -553,6 +553,7 @@ OWN_TEXTS = {
     # --- access
     "users": Text("Users", "用户"),
     "users_text": Text("People who log in to this console.", "登录本控制台的人。"),
+    "user_imported": Text("from Nacos", "来自 Nacos"),
     "user_sso": Text("single sign-on", "单点登录"),
     "users_none": Text("No users.", "没有用户。"),
     "tokens": Text("Tokens", "令牌"),

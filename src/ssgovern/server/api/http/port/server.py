@@ -46,6 +46,7 @@ from ssgovern.transport.admission import PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.overload import Shortage
+from ssgovern.transport.plain_or_tls import PlainOrTls
 from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.http")
@@ -127,7 +128,9 @@ class HttpServer:
     def __len__(self) -> int:
         return len(self.room)
 
-    async def start(self, host: str, port: int, tls: TlsListener | None = None) -> tuple[str, int]:
+    async def start(
+        self, host: str, port: int, tls: TlsListener | PlainOrTls | None = None
+    ) -> tuple[str, int]:
         """Start accepting connections; return the first bound address. Raises OSError."""
         loop = asyncio.get_running_loop()
 
