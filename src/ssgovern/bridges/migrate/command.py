@@ -21,6 +21,7 @@ from ssgovern.bridges.migrate.running import BridgeOptions, OldRegistryLink, run
 from ssgovern.bridges.migrate.sides.consul import LOCKS_WARNING, ConsulSide
 from ssgovern.bridges.migrate.sides.eureka import EurekaSide
 from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
+from ssgovern.bridges.migrate.users.command import import_users
 from ssgovern.cli.options import Target, client_command
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, check_name
 from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group
@@ -77,6 +78,9 @@ def migrate() -> None:
       ss-govern migrate from-nacos http://nacos:8848 --config '*'
       ss-govern migrate from-consul http://127.0.0.1:8500 --service 'shop-*'
     """
+
+
+migrate.add_command(import_users)
 
 
 @migrate.command("from-eureka")

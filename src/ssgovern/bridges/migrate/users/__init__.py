@@ -1,0 +1,1 @@
+"""`migrate import-users`: brings Nacos's users, roles, grants and token key into a cluster."""
