@@ -9,6 +9,7 @@ import socket
 import stat
 import subprocess
 import time
+import tomllib
 from contextlib import chdir
 from pathlib import Path
 
@@ -277,3 +278,27 @@ def test_only_a_new_cluster_gets_a_group_for_consuls_keys(
         init(folder, "10.0.0.5 --add --id 5")
     for node in ("copy/node-1", "copy/node-5", "restored/node-1", "rebuilt/node-5"):
         assert config_in(tmp_path / node).section("consul").kv_group == group
+
+
+@pytest.mark.parametrize("logins", ["with-logins", "without-logins"])
+def test_one_option_sets_every_kind_of_cluster_up_for_leaving_nacos(
+    tmp_path: Path, logins: str
+) -> None:
+    """Machines, also later ones, compose and the chart accept plain clients at the Nacos port."""
+    option, is_open = f"--leave-nacos {logins}", logins == "without-logins"
+    said = init(tmp_path / "a", f"10.0.0.1 --ports eureka {option}")
+    assert ("needs no login" in said, "import-users" in said) == (is_open, not is_open)
+    init(tmp_path / "a", "10.0.0.2 --add")
+    roles = "from-nacos-anonymous" if is_open else ""
+    for node in (config_in(tmp_path / f"a/node-{n}") for n in (1, 2)):
+        nacos = node.section("nacos")
+        assert (nacos.port, nacos.accept_plain, nacos.anonymous_roles) == (8848, True, roles)
+        assert node.tls.cert
+        assert not node.section("eureka").accept_plain
+    init(tmp_path / "b", f"--kubernetes prod {option}")
+    assert "nacos: 8848" in (tmp_path / "b/kubernetes/values.yaml").read_text()
+    init(tmp_path / "c", f"--compose {tmp_path / 'volume'} {option}")
+    for folder in (tmp_path / "b/kubernetes", tmp_path / "volume"):
+        nacos = tomllib.loads((folder / "cluster.toml").read_text())["nacos"]
+        assert (nacos["accept_plain"], nacos.get("anonymous_roles", "")) == (True, roles)
+        assert (roles in founding_access(str(folder / "founding.access")).roles) == is_open

@@ -46,6 +46,7 @@ _HELP = """\b
 Examples:
   ss-govern cluster init 10.0.0.1 10.0.0.2 10.0.0.3
   ss-govern cluster init a.example b.example c.example --collector --gateway --ports nacos,dns
+  ss-govern cluster init 10.0.0.1 10.0.0.2 10.0.0.3 --leave-nacos with-logins
   ss-govern cluster init 10.0.0.4 --add                 one more node, later
   ss-govern cluster init 10.0.1.1 10.0.1.2 10.0.1.3 --out new --keys-from cluster/operator
   ss-govern cluster init --kubernetes prod --ports nacos    for the Helm chart
@@ -66,6 +67,17 @@ Then install the cluster, from a checkout and with your own image:
 _CREDENTIALS = """\
 The console's user is admin, and its password is in {operator}/admin.password.
 Browsers and clients must trust {operator}/ca.pem. Back up {operator}."""
+_PLAIN = """\
+The Nacos port accepts plain connections beside TLS, so applications need no new settings. Whoever
+can read the network can read their passwords and items. A plain connection is never an admin.
+Once all clients use TLS, remove nacos.accept_plain from the nodes' settings."""
+_LEAVING_NACOS = {
+    "with-logins": "Before the switch, run `ss-govern migrate import-users`.",
+    "without-logins": """\
+As at your Nacos, whoever reaches that port needs no login to change any instance, and to read and
+publish every ordinary item and the secrets from Nacos. Rules, other secrets and administration stay
+closed. Once all clients log in, remove nacos.anonymous_roles too.""",
+}
 _REBUILT = """\
 {operator} has the cluster's secrets, a NEW CA and a new admin token. To make them valid:
 1. Replace ca.pem on every node, gateway and client by {operator}/ca.pem, which holds both CAs.
@@ -92,6 +104,12 @@ _REBUILT = """\
     default="",
     metavar="NAME[=PORT],...",
     help=f"Serve the clients of {', '.join(_PORTS)}.",
+)
+@click.option(
+    "--leave-nacos",
+    type=click.Choice(list(_LEAVING_NACOS), case_sensitive=False),
+    help="Take over the running clients of a Nacos, which log in or do not: open the Nacos port,"
+    " and accept plain connections there beside TLS.",
 )
 @click.option(
     "--seata-networks",
@@ -152,6 +170,7 @@ def init(
     collector: bool,
     gateway: bool,
     ports: str,
+    leave_nacos: str | None,
     seata_networks: str,
     sentinel_networks: str,
     zones: str,
@@ -195,7 +214,7 @@ def init(
         raise click.UsageError("--rebuild-from cannot go with --add, --keys-from or --gateway")
     now = datetime.datetime.now(datetime.UTC)
     if add:
-        if ports or seata_networks or sentinel_networks or names:
+        if ports or seata_networks or sentinel_networks or names or leave_nacos:
             raise click.UsageError("an added node gets the --ports and --names of the first ones")
         if keys_from:
             raise click.UsageError("--keys-from is for a new cluster; --add uses the keys in --out")
@@ -208,6 +227,11 @@ def init(
             hint = "--keys-from needs the folder `operator` that `cluster init` wrote"
             operator, old, _ = _read_operator(keys_from, hint, gateway=gateway)
             token_id, kv_group = old.first_token_id, old.kv_group
+            if leave_nacos == folders.WITHOUT_LOGINS != old.leave_nacos:
+                raise click.UsageError(
+                    "the lost cluster has no role for Nacos's clients without logins: use"
+                    " --leave-nacos with-logins, and set nacos.anonymous_roles yourself"
+                )
             if kubernetes:
                 hint = "put a token with that role there, from `ss-govern access tokens create`"
                 operator |= _read(keys_from, hint, "collector.token", "gateway.token")
@@ -218,14 +242,18 @@ def init(
             )
             kv_group = _kv_group_in(rebuild_from / "ss-govern.toml")
         else:
-            operator, token_id = folders.founding_files(now)
+            operator, token_id = folders.founding_files(now, leave_nacos or "")
             kv_group = "consul"
         seata, sentinel = (",".join(_listed(each)) for each in (seata_networks, sentinel_networks))
         served = _ports(ports, seata=seata, sentinel=sentinel)
+        if leave_nacos:
+            served.setdefault("nacos", _PORTS["nacos"])
         if "skywalking" in served and not collector:
             raise click.UsageError("--ports skywalking needs --collector, which serves that port")
         kv_group = kv_group if "consul" in served else ""
-        shared = folders.Shared(served, seata, _listed(names), token_id, sentinel, kv_group)
+        shared = folders.Shared(
+            served, seata, _listed(names), token_id, sentinel, kv_group, leave_nacos or ""
+        )
         known = []
     first_id = first_id or 1 + max((node.id for node in known), default=0)
     new = [
@@ -264,6 +292,8 @@ def init(
             f"Consul's keys are the items of the group {shared.kv_group}. Pass `--kv-group"
             f" {shared.kv_group}` to `migrate from-consul`.\n"
         )
+    if leave_nacos:
+        click.echo(f"{_PLAIN}\n{_LEAVING_NACOS[leave_nacos]}\n")
     if kubernetes:
         namespace, release = _release(kubernetes)
         folder = shlex.quote(str(out / _KUBERNETES))

@@ -29,6 +29,9 @@ def pod_addresses(namespace: str, release: str) -> list[Address]:
 def compose_folder(shared: Shared, operator: Folder, now: datetime.datetime) -> Folder:
     """Return the contents of the volume that the nodes of the compose file mount."""
     own = {**folders.tls_settings(_MOUNT), "backup.dir": "/var/lib/ss-govern-backups"}
+    if shared.leave_nacos:
+        # Without this, a container keeps a port with anonymous roles on its loopback address.
+        own["nacos.host"] = "0.0.0.0"
     return _node_files(shared, operator, own, (), now)
 
 

@@ -20,6 +20,8 @@ from ssgovern.cli.cluster.join import toml_of
 from ssgovern.cli.new_secret import new_secret
 from ssgovern.core.controller.access import (
     ADMIN,
+    ANONYMOUS_OF_NACOS,
+    ANY,
     EMPTY_ACCESS,
     AccessChange,
     Grant,
@@ -31,7 +33,7 @@ from ssgovern.model.hosts import Address, is_loopback
 from ssgovern.server.node.access.passwords import hash_now
 from ssgovern.server.node.access.store import content_of
 from ssgovern.server.node.tls.certificates import CertifiedKey, issue, make_ca
-from ssgovern.server.service.access import new_token, token_hash
+from ssgovern.server.service.access import ACTIONS_OF_NACOS, new_token, token_hash
 
 Folder = dict[str, bytes]
 """The contents of files, by name."""
@@ -39,6 +41,7 @@ Folder = dict[str, bytes]
 SHARED = ("ca.pem", "cluster.secret", "config.keys")
 """The operator's files that every node has too."""
 GATEWAY_PORT = 8080
+WITHOUT_LOGINS = "without-logins"
 _OTLP_PORTS = {"telemetry.http_port": 4318, "telemetry.grpc_port": 4317}
 _SCRIPTS = ("install.sh", "start.sh")
 _PORT_STEP = 10
@@ -50,6 +53,7 @@ _GATEWAY_ROLE = Role(
         Grant("default", "default/gateway", ("register",)),
     ),
 )
+_NACOS_ROLE = Role(ANONYMOUS_OF_NACOS, (Grant(ANY, f"{ANY}/{ANY}", ACTIONS_OF_NACOS),))
 
 
 class Shared(NamedTuple):
@@ -64,6 +68,8 @@ class Shared(NamedTuple):
     sentinel_networks: str = ""
     kv_group: str = ""
     """The group of Consul's keys. Empty for a cluster that keeps them in the default group."""
+    leave_nacos: str = ""
+    """`with-logins` or `without-logins` for a cluster that takes over the clients of a Nacos."""
 
 
 class PlannedNode(NamedTuple):
@@ -75,7 +81,7 @@ class PlannedNode(NamedTuple):
     has_collector: bool = False
 
 
-def founding_files(now: datetime.datetime) -> tuple[Folder, str]:
+def founding_files(now: datetime.datetime, leave_nacos: str = "") -> tuple[Folder, str]:
     """Generate a new cluster's credentials; return the operator's files and the token's id."""
     ca = make_ca(f"ss-govern CA {secrets.token_hex(4)}", now)
     admin, gateway, collector = (new_token(secrets.token_bytes) for _ in range(3))
@@ -87,7 +93,7 @@ def founding_files(now: datetime.datetime) -> tuple[Folder, str]:
             Token(token.id, token.hash, "", (role,), f"cluster init: {users}", now_ms)
             for token, role, users in narrow
         ),
-        roles=(_GATEWAY_ROLE,),
+        roles=(_GATEWAY_ROLE, _NACOS_ROLE) if leave_nacos == WITHOUT_LOGINS else (_GATEWAY_ROLE,),
     )
     lines = {
         "admin.token": admin.text,
@@ -182,14 +188,18 @@ def node_folder(
     }
 
 
-def shared_settings(folder: str, shared: Shared, operator: Folder) -> dict[str, str | None]:
+def shared_settings(folder: str, shared: Shared, operator: Folder) -> dict[str, str | bool | None]:
     """Return the settings of every node, on a machine or in a container. `folder` has its files."""
-    settings = {
+    settings: dict[str, str | bool | None] = {
         "cluster.secret_file": f"{folder}/cluster.secret",
         "access.admin_token_hash": first_token_hash(operator, shared),
         "config.keys_file": f"{folder}/config.keys",
         "telemetry.receivers_file": f"{folder}/receivers.toml",
     }
+    if shared.leave_nacos:
+        settings["nacos.accept_plain"] = True
+    if shared.leave_nacos == WITHOUT_LOGINS:
+        settings["nacos.anonymous_roles"] = ANONYMOUS_OF_NACOS
     if "dns" in shared.ports:
         settings["dns.anonymous_roles"] = "reader"
     if "consul" in shared.ports and shared.kv_group:
