@@ -11,7 +11,10 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-_PORTS = "foreign|own_ports|other_ports|clients_side_by_side|clients_in_|client_pages|stock_"
+_PORTS = (
+    "foreign|port_clients|own_ports|other_ports|clients_side_by_side|clients_in_|client_pages"
+    "|stock_"
+)
 AREAS = {
     "registry": "registry|unit/(server/service|model)/|session|shard_property|leases|scenarios",
     "checks": "checks",

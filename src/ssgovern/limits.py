@@ -837,6 +837,12 @@ are sent inside the message.
 GRPC_CALLS_MAX = 256
 """The most gRPC calls in progress on one connection. A client queues any further calls itself."""
 
+PORT_CLIENTS_MAX = 20_000
+"""How many HTTP clients of one protocol a node lists. The least recently seen is dropped first."""
+PORT_CLIENT_KEPT_MS = 900_000
+"""How long such a client is listed after a request. It outlasts Consul's longest blocking query."""
+PORT_CLIENT_CHARS_MAX = 100
+"""The length of the name, the version and the address that a listed client states."""
 FOREIGN_PARAMETERS_MAX = 256
 """Pairs in one query or form."""
 FOREIGN_JSON_DEPTH_MAX = 32

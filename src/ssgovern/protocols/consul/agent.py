@@ -129,6 +129,7 @@ class AgentRoutes:
 
     async def _register(self, call: ConsulCall) -> Response:
         wanted = definitions.read_agent_service(call.request.body, agent_of(call, self._settings))
+        call.request.application = wanted.service
         keeps_checks = not call.flag("replace-existing-checks")
         await self._registrations.put(call.caller, wanted, keeps_checks=keeps_checks)
         return Response()
@@ -223,6 +224,7 @@ class AgentRoutes:
     async def _report(self, call: ConsulCall, status: str, output: str) -> Response:
         check_id = call.request.path["id"]
         entry = await self._with_check(call, check_id)
+        call.request.application = entry.service
         holders = self._registrations.holders_of(call.caller, entry, check_id)
         kinds = [each.kind for each in entry.instance.checks if each.id == check_id]
         if kinds != [model_pb2.CHECK_KIND_TTL]:

@@ -78,6 +78,7 @@ async def _authenticated(
         caller = await context.callers.by_header(
             authorization, request.address, is_tls=request.is_tls
         )
+    request.caller = caller
     if query.get("dc", "") not in ("", settings.datacenter):
         raise rejected(500, "No path to datacenter")
     namespace = query.get("ns") or headers.get("x-consul-namespace", "")

@@ -109,9 +109,11 @@ class EurekaRoutes:
         self, handle: Callable[[_Call], Awaitable[Response]], request: Request
     ) -> Response:
         authorization = request.headers.get("authorization", "")
-        caller = await self._context.callers.by_header(
+        caller = request.caller = await self._context.callers.by_header(
             authorization, request.address, is_tls=request.is_tls
         )
+        if handle in (self._register, self._renew):
+            request.application = request.path["app"].lower()
         return await handle(_Call(request, caller, request.path.get("namespace", self._namespace)))
 
     def _rejection(self, request: Request, status: int, error: SsGovernError | None) -> Response:

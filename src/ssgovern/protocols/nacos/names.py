@@ -62,6 +62,14 @@ class NacosNames(NamedTuple):
             yield f"the namespaces {self.public} and {PUBLIC} are one"
 
 
+def application_of(stated: str, service: str = "") -> str:
+    """Name a client after its service if it states no name, as most do; "" if neither helps."""
+    if stated not in ("", "-", "unknown"):
+        return stated
+    # Dubbo also registers its interfaces, whose names have colons.
+    return "" if ":" in service else service.rpartition("@@")[2]
+
+
 def our_group(written: str) -> str:
     """Return our name of a group."""
     return DEFAULT_GROUP if written in ("", NACOS_GROUP) else written

@@ -22,7 +22,9 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import BEGIN, NO_ADDRESS, SERVE
 from ssgovern.sdk.transactions.validation import check_resource
+from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 
 _logger = logging.getLogger("ssgovern.node")
@@ -277,6 +279,7 @@ class SeataConnection(TcpConnection):
         application = fitted(application) or "unnamed"
         domain = server.settings.domain_of(service_group)
         client = self._client = SeataClient(wire.version_of(version), application, domain, peer)
+        self.seen = SeenClient(Caller(None, self.address), self.is_tls, version, application)
         fitting = (one for one in (server.advertised, own) if _fits_into_xid(one))
         check = partial(server.check, self.address, BEGIN, "*")
         self._requests = ClientRequests(

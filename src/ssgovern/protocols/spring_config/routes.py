@@ -79,10 +79,11 @@ class SpringConfigRoutes:
 
     async def _environment(self, request: Request) -> Response:
         authorization = request.headers.get("authorization", "")
-        caller = await self._context.callers.by_header(
+        caller = request.caller = await self._context.callers.by_header(
             authorization, request.address, is_tls=request.is_tls
         )
         path = {name: each.replace("(_)", "/") for name, each in request.path.items()}
+        request.application = path["name"]
         if path["profiles"].endswith((*EXTENSIONS, ".json")):
             return _failure(request, 404, _ONLY_ENVIRONMENTS)
         label = path.get("label")
@@ -113,7 +114,7 @@ class SpringConfigRoutes:
 
     async def _watch(self, request: Request) -> Response:
         authorization = request.headers.get("authorization", "")
-        caller = await self._context.callers.by_header(
+        caller = request.caller = await self._context.callers.by_header(
             authorization, request.address, is_tls=request.is_tls
         )
         try:

@@ -32,6 +32,7 @@ from ssgovern.protocols.zookeeper.wire import Code, Op, RecordReader, RequestRef
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import ConnectionLeases
 from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 
 _logger = logging.getLogger("ssgovern.node")
@@ -297,9 +298,12 @@ class ZooKeeperConnection(TcpConnection):
     def _caller(self) -> Caller:
         caller, access = self._authenticated, self._context.access
         if caller is None or caller.principal is None:
-            return self._context.callers.by_token("", self.address, is_tls=self.is_tls)
-        # This raises if the credentials have been revoked.
-        access.allows(caller.principal, "read", self._server.tree.layout.key("-"))
+            caller = self._context.callers.by_token("", self.address, is_tls=self.is_tls)
+        else:
+            # This raises if the credentials have been revoked.
+            access.allows(caller.principal, "read", self._server.tree.layout.key("-"))
+        if self.seen is None or self.seen.caller != caller:
+            self.seen = SeenClient(caller, self.is_tls)
         return caller
 
     async def _authenticate(self, reader: RecordReader) -> None:

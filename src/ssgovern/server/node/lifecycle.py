@@ -81,6 +81,11 @@ class RunContext(Generic[Service, Settings]):
             raise ConfigError(f"{self.name} has no port: its settings must be a ProtocolSection")
         return self._lifecycle.protocols[self.name]
 
+    async def protocols(self) -> Mapping[str, ProtocolContext]:
+        """Wait as `joined` does; return the contexts of all protocols that are on, by name."""
+        await self.joined()
+        return self._lifecycle.protocols
+
 
 Run = Callable[[RunContext[Any, Any]], AbstractAsyncContextManager[None]]
 

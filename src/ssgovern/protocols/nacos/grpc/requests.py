@@ -105,7 +105,13 @@ class GrpcRequests:
         return self._failure(_ERROR, payload.body.text("requestId"), _OVERLOADED, reason)
 
     async def answer(
-        self, payload: Payload, address: str, session: NacosSession | None, *, is_tls: bool = False
+        self,
+        payload: Payload,
+        address: str,
+        session: NacosSession | None,
+        *,
+        is_tls: bool,
+        on_caller: Callable[[Caller, Payload], None],
     ) -> bytes:
         """Return the response to a request. `session` is None before the connection's setup."""
         request_id = payload.body.text("requestId")
@@ -122,6 +128,7 @@ class GrpcRequests:
             caller = context.callers.by_token(
                 payload.token if context.access.enforced else "", address, is_tls=is_tls
             )
+            on_caller(caller, payload)
             members = await handle((session, caller, payload.body))
         except (UnauthenticatedError, PermissionDeniedError) as error:
             if isinstance(error, PermissionDeniedError) and (probed := self._probed(payload)):

@@ -26,7 +26,10 @@ from ssgovern.protocols.nacos.grpc.requests import GrpcRequests
 from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.protocols.nacos.grpc.subscriptions import NacosSubscriptions
 from ssgovern.protocols.nacos.items import identity_of
+from ssgovern.protocols.nacos.names import application_of
 from ssgovern.protocols.nacos.shared import NacosParts
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server
@@ -144,6 +147,8 @@ class GrpcConnection(TcpConnection):
         self.is_leaving = False
         """Whether the session has ended, and the connection only answers health checks."""
         self._id = ""
+        self._stated = "", "", ""
+        """The version, the application and the address in the client's setup."""
         self._grpc = grpc
         self._http2 = Http2Server(message_bytes_max=nacos_limits.NACOS_MESSAGE_BYTES_MAX)
         self._stream: GrpcCall | None = None
@@ -331,7 +336,7 @@ class GrpcConnection(TcpConnection):
             # Since the call arrived, the same read may have set the session up, or closed it.
             session = session or self.session
             response = await self._grpc.requests.answer(
-                begun, self.address, session, is_tls=self.is_tls
+                begun, self.address, session, is_tls=self.is_tls, on_caller=self._on_caller
             )
         self._respond(call, response)
         self._answered_s = self._grpc.loop.time()
@@ -340,6 +345,17 @@ class GrpcConnection(TcpConnection):
             self._flush_soon()
         else:
             self._flush()
+
+    def _on_caller(self, caller: Caller, payload: Payload) -> None:
+        seen = self.seen
+        if seen is None:
+            seen = SeenClient(caller, self.is_tls, *self._stated)
+        elif seen.caller != caller:
+            seen = seen._replace(caller=caller)
+        if not seen.application and payload.type in ("InstanceRequest", "BatchInstanceRequest"):
+            name = application_of("", payload.body.text("serviceName"))
+            seen = seen._replace(application=name).shortened()
+        self.seen = seen
 
     def _respond(self, call: GrpcCall, response: bytes) -> None:
         self._http2.send(call, response)
@@ -370,6 +386,7 @@ class GrpcConnection(TcpConnection):
         identity = identity_of(self.address, payload.client_ip, app, labels)
         client = listening_client(self._id, self.address, app, identity)
         version = body.text("clientVersion")
+        self._stated = version, application_of(app), payload.client_ip
         self.session = NacosSession(self._id, version, client, self._notify, self._dismiss)
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)

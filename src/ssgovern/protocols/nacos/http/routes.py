@@ -28,6 +28,7 @@ from ssgovern.protocols.nacos.http.call import (
     unsupported,
 )
 from ssgovern.protocols.nacos.http.multipart import read_multipart
+from ssgovern.protocols.nacos.names import application_of
 from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign import tickets
@@ -214,7 +215,8 @@ async def _authenticated(
 ) -> Response:
     fields = _fields_of(request)
     try:
-        caller = await _caller_of(parts, request, fields)
+        caller = request.caller = await _caller_of(parts, request, fields)
+        _note_statements(request, fields, is_owner=handle in (services.beat, services.register))
         if "/v1/ns/" in request.raw_path:
             fields = as_naming_v1(fields)
         return await handle(NacosCall(parts, request, caller, fields, version))
@@ -223,6 +225,17 @@ async def _authenticated(
             call = NacosCall(parts, request, Caller(None, request.address), fields, version)
             configs.on_refused(call, error)
         raise
+
+
+def _note_statements(request: Request, fields: Fields, *, is_owner: bool) -> None:
+    """Name the client. An ephemeral instance stands for the program that keeps it alive."""
+    stated = request.headers.get("client-appname") or fields.text("app")
+    if is_owner and fields.text("ephemeral").lower() != "false":
+        request.application = application_of(stated, fields.text("serviceName"))
+        request.stated_address = fields.text("ip")
+    else:
+        request.application = application_of(stated)
+        request.stated_address = fields.text("clientIP")
 
 
 async def _caller_of(parts: NacosParts, request: Request, fields: Fields) -> Caller:

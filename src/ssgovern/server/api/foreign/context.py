@@ -16,6 +16,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.server.api.foreign.callers import Caller, Callers
 from ssgovern.server.api.foreign.http import Dialect, ForeignApp
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
+from ssgovern.server.api.foreign.port_clients import PortClients
 from ssgovern.server.api.foreign.port_loads import PortLoads
 from ssgovern.server.api.foreign.shared_listener import SharedListener
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
@@ -75,6 +76,9 @@ class ProtocolContext:
     responses: Counter[str] = field(default_factory=Counter)
     """The number of responses with each outcome, for the metrics. Keep the set of outcomes small.
     """
+    clients: PortClients = field(
+        default_factory=lambda: PortClients(asyncio.get_running_loop().time)
+    )
     item_followers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]] | None = None
     """A protocol that knows which version of an item its clients have sets this to list them."""
     service_subscribers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]] | None = (
@@ -130,6 +134,7 @@ class ProtocolContext:
             self.outside,
             self.count,
             self.backend.fitness,
+            self.clients,
         )
         server = HttpServer(
             app,
@@ -198,6 +203,7 @@ class ProtocolContext:
         else:
             listening = await bind()
         served.stop_accepting = listening.close
+        self.clients.connected.append(served.clients)
         async with served.serving(self.access, self.backend.fitness):
             self.loads.connections[self.name] = served.connection_count
             if isinstance(listening, SharedListener):

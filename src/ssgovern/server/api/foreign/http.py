@@ -28,6 +28,8 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.port_clients import PortClients, SeenClient
 from ssgovern.server.api.http.cancellation import ListenerLeft, Listeners
 from ssgovern.server.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.server.api.http.problems import STATUSES
@@ -132,7 +134,7 @@ class Request:
     __slots__ = (
         *("_port", "_receive", "_scope"),
         *("address", "body", "headers", "is_answered", "method", "pairs", "path", "query"),
-        *("is_sent_away", "raw_path"),
+        *("application", "caller", "is_sent_away", "raw_path", "stated_address"),
     )
 
     def __init__(self, port: ForeignApp, scope: Scope, receive: Receive) -> None:
@@ -150,6 +152,10 @@ class Request:
         self.query: dict[str, str] = {}
         """The first value of each name in the query."""
         self.body = b""
+        self.caller: Caller | None = None
+        """A handler sets this, so that `ss-govern clients` lists the client."""
+        self.application = self.stated_address = ""
+        """What the client states about itself, for that list."""
         self.is_sent_away = False
         self.is_answered = False
         """Whether `answer_together` has responded; if so, the handler's response is dropped."""
@@ -313,12 +319,14 @@ class ForeignApp:
         outside: ProxySettings,
         count: Callable[[str], None],
         fitness: Fitness,
+        clients: PortClients,
     ) -> None:
         """`count` is called for each response with its status class, such as `2xx`."""
         self._protocol = protocol
         self._dialect = dialect
         self._access = access
         self._audit = audit
+        self._clients = clients
         self.count = count
         self._is_stopping = False
         self.outside = outside
@@ -385,7 +393,13 @@ class ForeignApp:
             request.query = dict(reversed(request.pairs))
         request.body = await _body(receive)
         self.maybe_send_away(request)
-        return await handler(request)
+        try:
+            return await handler(request)
+        finally:
+            if request.caller is not None:
+                agent = request.headers.get("user-agent", "")
+                stated = request.application, request.stated_address
+                self._clients.note(SeenClient(request.caller, request.is_tls, agent, *stated))
 
     def _check_browser(self, headers: Mapping[str, str]) -> None:
         """Reject requests from web pages: these protocols accept forms and have no CSRF tokens."""

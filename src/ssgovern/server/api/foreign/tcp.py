@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
 from itertools import islice
@@ -20,6 +20,7 @@ from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model.hosts import counted_as
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.fitness import Dismissals, Fitness
 from ssgovern.transport.descriptors import Descriptors
@@ -34,6 +35,8 @@ class TcpConnection(asyncio.Protocol, ABC):
         self.port = port
         self.address = "?"
         self.is_tls = False
+        self.seen: SeenClient | None = None
+        """A protocol sets this, so that `ss-govern clients` lists the client."""
         self.opened_s = asyncio.get_running_loop().time()
         self.transport: asyncio.Transport | None = None
         """None unless the connection is open."""
@@ -116,6 +119,10 @@ class TcpPort:
     def connection_count(self) -> int:
         """Return the number of open connections."""
         return len(self._connections)
+
+    def clients(self) -> Iterator[SeenClient]:
+        """Yield the clients that the protocol has described."""
+        return (each.seen for each in self._connections if each.seen is not None)
 
     @asynccontextmanager
     async def serving(self, access: Access, fitness: Fitness) -> AsyncIterator[None]:

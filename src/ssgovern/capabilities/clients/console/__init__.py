@@ -1,0 +1,25 @@
+"""The page of clients in the console."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ssgovern.capabilities.clients.console.texts import TEXTS
+from ssgovern.capability import LazyModule
+from ssgovern.server.api.http.console.extensions import ConsoleExtension
+
+if TYPE_CHECKING:
+    import ssgovern.capabilities.clients.console.page
+
+    here = ssgovern.capabilities.clients.console
+else:
+    here = LazyModule(__name__)
+
+CONSOLE = ConsoleExtension(
+    "clients",
+    pages=lambda: here.page.add,
+    texts=TEXTS,
+    package=__name__,
+    menu_group="security",
+    menu_rights=(("admin", "", ""),),
+)

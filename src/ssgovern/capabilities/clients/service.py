@@ -1,0 +1,76 @@
+"""Answers for the clients of this node's ports.
+
+Only an administrator may ask, because the answer names the users with weak passwords.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Any
+
+from ssgovern import limits
+from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.wire.pb.clients_pb2 import PortClient, PortClientsRequest, PortClientsResponse
+
+if TYPE_CHECKING:
+    from ssgovern.server.api.foreign.context import ProtocolContext
+    from ssgovern.server.node.lifecycle import RunContext
+
+_PAGE_BYTES = limits.FRAME_BODY_BYTES_MAX // 2
+
+
+class ClientsService:
+    """The ports of one node."""
+
+    def __init__(self, _registry: object) -> None:
+        self.ports: Mapping[str, ProtocolContext] = {}
+
+    def page(self, after: bytes) -> PortClientsResponse:
+        """Return the next clients, in the order of their encodings."""
+        idle_by_row: dict[bytes, int] = {}
+        for row, idle_ms in self._rows():
+            if row > after:
+                idle_by_row[row] = min(idle_ms, idle_by_row.get(row, idle_ms))
+        full = [name for name, port in self.ports.items() if not port.clients.is_complete]
+        response, size_bytes = PortClientsResponse(incomplete=full), 0
+        for row in sorted(idle_by_row):
+            response.clients.add(idle_ms=idle_by_row[row]).MergeFromString(row)
+            if (size_bytes := size_bytes + len(row)) > _PAGE_BYTES:
+                response.next_after = row
+                break
+        return response
+
+    def _rows(self) -> Iterator[tuple[bytes, int]]:
+        for name, port in self.ports.items():
+            for client, idle_ms in port.clients.listed():
+                login = port.callers.login_of(client.caller)
+                row = PortClient(
+                    protocol=name,
+                    application=client.application,
+                    version=client.version,
+                    address=client.caller.address,
+                    stated_address=client.stated_address,
+                    user=login.user,
+                    has_weak_password=login.has_weak_password,
+                    is_tls=client.is_tls,
+                )
+                yield row.SerializeToString(), idle_ms
+
+
+@asynccontextmanager
+async def run(node: RunContext[ClientsService, None]) -> AsyncIterator[None]:
+    """Hand the node's ports to the service."""
+    node.service.ports = await node.protocols()
+    yield
+
+
+def _list(call: NativeRequest[PortClientsRequest]) -> None:
+    service: ClientsService = call.service
+    if call.try_admit():
+        call.reply(service.page(call.request.after))
+
+
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    "list": NativeOperation(PortClientsRequest, _list, "admin")
+}
