@@ -19,6 +19,7 @@ from support.migrating import (
     user_of,
     wait_serving,
 )
+from support.planted import compare_other
 from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
@@ -227,3 +228,13 @@ def test_a_lock_that_consul_grants_too_is_named(
             hold_locks(old, moved, ours, tmp_path)
     finally:
         ours.kill()
+
+
+@pytest.mark.parametrize("kind", ["eureka", "consul"])
+def test_the_sides_are_compared(kind: str, node: NodeProcess, tmp_path: Path) -> None:
+    """`migrate check` expects of a copy exactly what the original server makes of it."""
+    if not has_registry(kind):
+        pytest.skip(f"{kind} is not installed")
+    start = original_eureka if kind == "eureka" else original_consul
+    with start(tmp_path) as port, user_of(kind, port) as old:
+        compare_other(old, node, tmp_path)

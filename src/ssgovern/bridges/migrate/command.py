@@ -10,6 +10,7 @@ import click
 from click.core import ParameterSource
 
 from ssgovern import limits
+from ssgovern.bridges.migrate.check.command import check
 from ssgovern.bridges.migrate.options import (
     login_options,
     open_old,
@@ -80,6 +81,7 @@ def migrate() -> None:
     """
 
 
+migrate.add_command(check)
 migrate.add_command(import_users)
 
 

@@ -13,6 +13,7 @@ import ssl
 import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
+from copy import copy
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from urllib.parse import quote, quote_plus, unquote, urlencode, urlsplit
@@ -93,6 +94,12 @@ class OldRegistryHttp:
         """Secrets that must not appear in error messages, keyed by their purpose. An error message
         quotes the server's answer, which may echo a secret from the request.
         """
+
+    def only(self, server: OldServer) -> OldRegistryHttp:
+        """Return a sender for one of the servers. It shares the connections and the secrets."""
+        pinned = copy(self)
+        pinned.servers, pinned._server = [server], server  # noqa: SLF001
+        return pinned
 
     async def close(self) -> None:
         """Close the connections."""

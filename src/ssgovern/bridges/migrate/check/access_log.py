@@ -1,0 +1,126 @@
+"""Finds the requests in Nacos's access logs that our Nacos port would not serve.
+
+Invariants: memory is bounded, whatever a file holds; no query is kept, because it may hold a token.
+"""
+
+from __future__ import annotations
+
+import gzip
+import io
+import re
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from ssgovern.bridges.migrate.check.report import Level, Observation
+from ssgovern.cli.output import counted
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.protocols.nacos.http.served import is_served, unserved_option
+from ssgovern.text import marked_encoding
+
+_LINE = re.compile(r'(\S+) [^"]*"([A-Z]{3,7}) (/[^ ?]*)\??(\S*) HTTP/[\d.]+" (\d{3}) (.*)')
+_AGENT = re.compile(r'\S+ (?:\d+ (.*) \S+|"[^"]*" "([^"]*)".*)')
+"""Follows the status in Nacos's pattern, and in the combined format of proxies."""
+_BETWEEN_SERVERS = re.compile(r"/(cs/communication|ns/distro|ns/raft|core/cluster/report)\b")
+_LINE_CHARS_MAX, _ROUTES_MAX, _ADDRESSES_MAX = 64 << 10, 1_000, 100_000
+_REMEDIES = {
+    "/auth/": "manage users with `ss-govern access`",
+    "/actuator/prometheus": "scrape /metrics on the nodes' HTTP port",
+    "/listener": "use `ss-govern config followers`",
+    "/client": "use `ss-govern clients`",
+    "/cluster": "use `ss-govern status`",
+    "": "change that caller to a route that the manual's page on Nacos lists",
+}
+
+
+@dataclass(slots=True)
+class AccessLog:
+    """What some access logs show."""
+
+    context_path: str
+    requests: int = 0
+    unreadable: int = 0
+    of_browsers: int = 0
+    unserved: Counter[str] = field(default_factory=Counter)
+    callers: dict[str, str] = field(default_factory=dict)
+    """One caller of each unserved route."""
+    logins: set[str] = field(default_factory=set)
+    """The addresses that have logged in."""
+    agents: dict[str, str] = field(default_factory=dict)
+    """The Nacos library of each address."""
+
+    def read(self, path: Path) -> None:
+        """Add a file, which may be gzipped. Raises InvalidArgumentError."""
+        before = self.requests, self.unreadable
+        try:
+            for line in _lines(path):
+                if found := _LINE.match(line.rstrip()):
+                    self._add(*found.groups())
+                elif line.strip():
+                    self.unreadable += 1
+        except (OSError, EOFError, zlib.error) as error:
+            why = getattr(error, "strerror", None) or f"it is damaged or cut off ({error})"
+            raise InvalidArgumentError(f"{path}: {why}", field="access-log") from None
+        if self.requests == before[0] and self.unreadable > before[1]:
+            raise InvalidArgumentError(
+                f"{path} has no line of an access log: give Nacos's logs/access_log.*.log",
+                field="access-log",
+            )
+
+    def _add(self, address: str, method: str, path: str, query: str, status: str, end: str) -> None:
+        self.requests += 1
+        agent = "".join(found.groups("")) if (found := _AGENT.fullmatch(end)) else ""
+        # A request that Nacos rejects cannot break.
+        if status >= "4" or agent.startswith("ss-govern-migrate/") or _BETWEEN_SERVERS.search(path):
+            return
+        if agent.startswith("Mozilla/"):
+            self.of_browsers += 1
+            return
+        if len(self.agents) < _ADDRESSES_MAX and agent.lower().startswith("nacos-"):
+            self.agents[address[:64]] = agent[:100]
+        if len(self.logins) < _ADDRESSES_MAX and path.endswith("/login"):
+            self.logins.add(address[:64])
+        path = re.sub(r";[^/]*|/+$|/(?=/)", "", path)
+        if path.startswith(f"{self.context_path}/") or path == self.context_path:
+            path = "/nacos" + path.removeprefix(self.context_path)
+        route = f"{method} {path:.200}"
+        if is_served(method, path):
+            if not (option := unserved_option(path, query)):
+                return
+            route += f"?{option}"
+        if len(self.unserved) >= _ROUTES_MAX and route not in self.unserved:
+            route = "further routes"
+        self.unserved[route] += 1
+        self.callers[route] = f"{address:.64} ({agent or 'no user agent':.60})"
+
+    def observations(self) -> Iterable[Observation]:
+        """Yield the unserved routes, the most used first."""
+        for route, count in self.unserved.most_common():
+            remedy = next(text for part, text in _REMEDIES.items() if part in route)
+            problem = f"not served; {counted(count, 'request')}, last from {self.callers[route]}"
+            yield Observation("blocker", "route", route, problem, remedy)
+        if self.of_browsers:
+            problem = f"{counted(self.of_browsers, 'request')} came from browsers"
+            remedy = "give those people users of our console"
+            yield Observation("change", "console", "Nacos's console", problem, remedy)
+        if self.unreadable or not self.requests:
+            problem = f"{self.requests:,} lines are requests, and {self.unreadable:,} are not"
+            remedy = "give files with Nacos's default server.tomcat.accesslog.pattern"
+            level: Level = "unchecked" if self.unreadable >= self.requests else "unseen"
+            yield Observation(level, "log-lines", "the access log", problem, remedy)
+
+
+def _lines(path: Path) -> Iterator[str]:
+    with path.open("rb") as file:
+        raw = (
+            io.BufferedReader(gzip.GzipFile(fileobj=file))
+            if file.peek(2)[:2] == b"\x1f\x8b"
+            else file
+        )
+        mark, encoding = marked_encoding(raw.peek(4)[:4])
+        raw.read(len(mark))
+        with io.TextIOWrapper(raw, encoding or "utf-8", errors="replace") as text:
+            yield from iter(partial(text.readline, _LINE_CHARS_MAX), "")

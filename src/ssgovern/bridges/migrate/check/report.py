@@ -1,0 +1,144 @@
+"""The result of a check, and its short form for a screen.
+
+Invariant: the verdict and the JSON cover everything; only the printed text is cut.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, TypeAlias
+
+from ssgovern.cli.output import columns_of, counted, visible
+
+Level: TypeAlias = Literal["blocker", "difference", "unchecked", "change", "unseen"]
+
+_HEADINGS: dict[Level, str] = {
+    "blocker": "Would be refused or left behind",
+    "difference": "Differences",
+    "unchecked": "Could not be checked",
+    "change": "Would change, or stays on one side",
+    "unseen": "Not seen",
+}
+_FAILING: tuple[Level, ...] = ("blocker", "difference", "unchecked")
+_KINDS_SHOWN, _CLIENTS_SHOWN, _SUBJECT_CHARS = 12, 4, 100
+
+
+class Observation(NamedTuple):
+    """One thing that a check has found, or could not look at."""
+
+    level: Level
+    code: str
+    subject: str
+    problem: str
+    remedy: str
+
+
+class SideClient(NamedTuple):
+    """The clients of one application that are alike except for their addresses."""
+
+    application: str
+    version: str
+    logs_in: bool | None
+    """None if the server does not show it."""
+    addresses: tuple[str, ...]
+
+
+@dataclass(slots=True)
+class CheckReport:
+    """Everything that one run has found."""
+
+    summary: str = ""
+    observations: list[Observation] = field(default_factory=list)
+    old_clients: list[SideClient] = field(default_factory=list)
+    our_clients: list[SideClient] | None = None
+    """None unless our cluster has listed them."""
+    is_compared: bool = False
+
+    def add(self, level: Level, code: str, subject: str, problem: str, remedy: str) -> None:
+        """Record an observation."""
+        self.observations.append(Observation(level, code, subject, problem, remedy))
+
+    @property
+    def has_passed(self) -> bool:
+        """Whether nothing stands in the way, and everything that was asked for was read."""
+        return not any(each.level in _FAILING for each in self.observations)
+
+    def document(self) -> dict[str, object]:
+        """Return the whole report for JSON."""
+        ours = self.our_clients
+        return {
+            "passed": self.has_passed,
+            "compared": self.is_compared,
+            "summary": self.summary,
+            "findings": [each._asdict() for each in self.observations],
+            "old_clients": [each._asdict() for each in self.old_clients],
+            "our_clients": None if ours is None else [each._asdict() for each in ours],
+        }
+
+    def lines(self, title: str) -> Iterator[str]:
+        """Yield the text, with one line for each kind of observation."""
+        yield visible(self.summary)
+        yield from _client_lines(title, self.old_clients)
+        if self.our_clients is not None:
+            yield from _client_lines("ss-govern", self.our_clients)
+        counts = []
+        for level, heading in _HEADINGS.items():
+            found = [each for each in self.observations if each.level == level]
+            if found:
+                yield f"{heading}:"
+                kinds = by_kind(found)
+                yield from (f"  {visible(each)}" for each in kinds[:_KINDS_SHOWN])
+                if kinds[_KINDS_SHOWN:]:
+                    yield f"  and {counted(len(kinds) - _KINDS_SHOWN, 'more kind')}"
+            if found and level in _FAILING:
+                counts.append(counted(len(found), "gap" if level == "unchecked" else level))
+        verdict = "the two sides agree" if self.is_compared else "found no obstacle to the move"
+        yield f"FAILED: {', '.join(counts)}." if counts else f"PASSED: {verdict}."
+        yield "--json lists every client and finding."
+
+
+def by_kind(observations: Iterable[Observation]) -> list[str]:
+    """Return one sentence for each code: its first case, the number of others, and the remedy."""
+    kinds: defaultdict[str, list[Observation]] = defaultdict(list)
+    for each in observations:
+        kinds[each.code].append(each)
+    sentences = []
+    for first, *others in kinds.values():
+        more = f" (and {len(others):,} more)" if others else ""
+        subject = f"{first.subject:.{_SUBJECT_CHARS}}{more}"
+        sentences.append("; ".join(filter(None, (f"{subject}: {first.problem}", first.remedy))))
+    return sentences
+
+
+def merged(clients: Iterable[SideClient]) -> list[SideClient]:
+    """Join clients that are alike. Those without a login come first, then the most numerous."""
+    addresses: defaultdict[tuple[str, str, bool | None], set[str]] = defaultdict(set)
+    for each in clients:
+        addresses[each.application, each.version, each.logs_in].update(each.addresses)
+    found = [SideClient(*traits, tuple(sorted(some))) for traits, some in addresses.items()]
+    return sorted(found, key=lambda it: (bool(it.logs_in), -len(it.addresses), it[:2]))
+
+
+def applications_text(clients: Sequence[SideClient]) -> str:
+    """Name the first applications; an address stands in for a client without a name."""
+    names = list(dict.fromkeys(each.application or each.addresses[0] for each in clients))
+    more = f" and {len(names) - 3:,} more" if names[3:] else ""
+    return visible(", ".join(f"{each:.40}" for each in names[:3])) + more
+
+
+def _client_lines(title: str, clients: Sequence[SideClient]) -> Iterator[str]:
+    """Yield one line for each library version, because a company has few of those."""
+    kinds: defaultdict[tuple[str, bool | None], list[SideClient]] = defaultdict(list)
+    for each in clients:
+        kinds[visible(f"{each.version:.40}") or "version unknown", each.logs_in].append(each)
+    yield f"Clients of {title}: {sum(len(each.addresses) for each in clients):,}"
+    shown = list(kinds.items())[:_CLIENTS_SHOWN]
+    width = max((columns_of(version) for (version, _), _ in shown), default=0)
+    for (version, logs_in), some in shown:
+        login = {True: "logs in", False: "no login", None: "-"}[logs_in]
+        count = sum(len(each.addresses) for each in some)
+        yield f"  {count:>5,}  {version:<{width}}  {login:<8}  {applications_text(some)}"
+    if len(kinds) > len(shown):
+        yield f"  and {counted(len(kinds) - len(shown), 'more version')}"
