@@ -93,7 +93,7 @@ def real_nacos(
 
     def has_started() -> bool:
         assert program.is_running, output()
-        return "started successfully" in output()
+        return f"{'Nacos' if major == 2 else 'Nacos Server API'} started successfully" in output()
 
     url = f"http://127.0.0.1:{port}/nacos"
     try:
