@@ -19,6 +19,7 @@ from support.migrating import wait_serving
 from support.nacos_clients import nacos_port
 from support.nacos_tools import controller_registers, terraform_manages
 from support.planted import PLANTED, checked, equal_data, fill, found_in, planted_data
+from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
@@ -33,12 +34,25 @@ _SETTINGS = {
 }
 
 
+@pytest.fixture(scope="module")
+def console_port() -> int:
+    """Return the port of Nacos 3's console."""
+    return free_port()
+
+
 @pytest.fixture(scope="module", params=[2, 3])
 def nacos(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, web_port: int
+    request: pytest.FixtureRequest,
+    tmp_path_factory: pytest.TempPathFactory,
+    web_port: int,
+    console_port: int,
 ) -> Iterator[RealNacos]:
     place = tmp_path_factory.mktemp("nacos")
-    with real_nacos(place, request.param, auth=True, settings=_SETTINGS) as server:
+    settings = _SETTINGS | {
+        "nacos.deployment.type": "merged",
+        "nacos.console.port": str(console_port),
+    }
+    with real_nacos(place, request.param, auth=True, settings=settings) as server:
         data = equal_data()
         if server.major == 3:
             form = {"namespaceId": data.namespaces.pop(), "namespaceName": "dev"}
@@ -147,16 +161,23 @@ def test_real_clients_are_listed(nacos: RealNacos, tmp_path: Path) -> None:
         wait_until(are_listed, lambda: f"{listed}\n{(tmp_path / 'http.log').read_text()}", 120)
 
 
-@pytest.mark.parametrize("nacos", [2], indirect=True)
-def test_the_tools_requests_work_with_nacos(nacos: RealNacos, web_port: int) -> None:
+def test_the_tools_requests_work_with_nacos(
+    nacos: RealNacos, web_port: int, console_port: int
+) -> None:
     """The requests that our unit tests send in the tools' name are ones that Nacos accepts."""
+
+    base = "/nacos" if nacos.major == 2 else f"http://127.0.0.1:{console_port}"
+    output = nacos.home / "output.log"
+    wait_until(
+        lambda: nacos.major == 2 or "Console started" in output.read_text(), output.read_text, 240
+    )
 
     async def send() -> None:
         url, headers = f"http://127.0.0.1:{nacos.port}", nacos.http.headers
         async with httpx.AsyncClient(
             base_url=url, headers=headers, trust_env=False, timeout=60
         ) as http:
-            assert await terraform_manages(http, "/nacos", ADMIN, ADMIN_PASSWORD) == 2
+            assert await terraform_manages(http, base, ADMIN, ADMIN_PASSWORD) == nacos.major
             await controller_registers(http, "pods", web_port)
 
     asyncio.run(send())

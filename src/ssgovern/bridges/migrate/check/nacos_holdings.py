@@ -30,10 +30,11 @@ from ssgovern.errors import NotFoundError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC, NacosNames
 from ssgovern.sdk.client.registry import Registry
-from ssgovern.sdk.configuration.values import ConfigItem
+from ssgovern.sdk.configuration.values import Audience, ConfigItem
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _SETTINGS = re.compile(r"@(.+)/nacos-service\.json")
+_ADDRESS = re.compile(r"[\d.]+|[\da-fA-F]*:[\da-fA-F.]*:[\da-fA-F:.]*")
 _NOT_IN_CLUSTER = re.compile(r"[^A-Za-z0-9-]")
 _REFUSED = (
     "it rejects the login to Nacos, or is no Nacos port; run `ss-govern migrate import-users`"
@@ -120,8 +121,11 @@ async def _read_ours(registry: Registry, into: Holdings) -> None:
             return
         if item.trial:
             trial = await centre.get(item.name, item.trial, group=group)
-            addresses = sorted(trial.audience.names) if trial.audience else []
-            grey = GreyRelease(trial.content or b"", tuple(addresses))
+            names = trial.audience.names if trial.audience else ()
+            if trial.audience == Audience(names) and all(map(_ADDRESS.fullmatch, names)):
+                grey = GreyRelease(trial.content or b"", tuple(sorted(names)))
+            else:
+                into.others["trial", _text(key)] = Facts({}, "Nacos selects only by address")
         state = ItemState(
             content,
             description=version.description,
