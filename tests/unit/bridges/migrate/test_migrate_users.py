@@ -78,6 +78,8 @@ def test_a_script_without_a_footer_must_end_its_last_statement(tmp_path: Path) -
     assert list(_read(tmp_path, f"{script}; -- done\n".encode()).users) == ["nacos"]
     with pytest.raises(InvalidArgumentError, match="cut off"):
         _read(tmp_path, script.encode())
+    with pytest.raises(InvalidArgumentError, match="cut off"):
+        _read(tmp_path, f"INSERT INTO roles VALUES ('shop', 'r');{script};".encode())
 
 
 @pytest.mark.parametrize(
@@ -132,13 +134,14 @@ def test_an_import_names_what_it_leaves_out_and_never_touches_our_users() -> Non
     )
     theirs = accounts()
     users = {**theirs.users, "admin": hashed("x"), "a b": hashed("x"), "hidden": "******"}
-    plan = _planned(replace(theirs, users=users, roles=[*theirs.roles, ("LDAP_x", "r")]), state)
+    users["LDAP_x"] = hashed("nacos")
+    plan = _planned(replace(theirs, users=users, roles=[*theirs.roles, ("deleted", "r")]), state)
     assert _refused(plan) == [
+        "user LDAP_x",
         "user a b",
         "user admin",
         "user hidden",
         "role readers",
-        "user LDAP_x",
     ]
     after = _applied(plan, state)
     assert (after.users["admin"], after.roles[own.name]) == (OURS.users["admin"], own)

@@ -30,6 +30,8 @@ from ssgovern.wire.pb import access_pb2
 ImportStep: TypeAlias = Literal["add", "change", "keep"]
 
 _ADMIN_ROLE = "ROLE_ADMIN"
+_LDAP_PREFIX = "LDAP_"
+"""Nacos stores these users with one well-known password, which is not theirs."""
 _NAME = re.compile(r"[\w.@-]+")
 _SHORT_NAME = re.compile(r"[\w.-]{1,48}", re.ASCII)
 _OWN_LOGIN = "give its applications a user or token of ss-govern before the switch"
@@ -89,8 +91,8 @@ def plan_import(
         remedy = f"run `ss-govern access users remove {name}`"
         planner.note(f"user {name}", "is gone from Nacos, and stays here", remedy)
     for name in sorted({user for user, _ in accounts.roles} - accounts.users.keys()):
-        text = "has roles, but no password in Nacos: it may come from LDAP"
-        planner.refuse(f"user {name}", text, _OWN_LOGIN)
+        text = "has roles in Nacos, but does not exist there"
+        planner.note(f"user {name}", text, "delete those roles, or correct the name's spelling")
     return planner.plan
 
 
@@ -143,8 +145,13 @@ class _Planner:
 
     def _obstacle(self, name: str, before: User | None) -> tuple[str, str] | None:
         if before is not None and name not in self._imported:
-            remedy = f"give our user another name, and run `ss-govern access users remove {name}`"
+            remedy = (
+                "if applications use it, add our user under another name, run `ss-govern access"
+                f" users remove {name}`, and import again"
+            )
             return "is left out, because one of our own users has that name", remedy
+        if name.startswith(_LDAP_PREFIX):
+            return "is left out, because its password is in LDAP", _OWN_LOGIN
         if not _NAME.fullmatch(name) or len(name.encode()) > limits.ACCESS_NAME_BYTES_MAX:
             most = limits.ACCESS_NAME_BYTES_MAX
             return (

@@ -113,6 +113,13 @@ def _tables_in(raw: bytes) -> dict[str, list[tuple[str, ...]]]:
         raise InvalidArgumentError(f"it has no rows of the table {empty[0]}: {_DUMP_AGAIN}")
     if len({row[0] for row in tables["users"]}) < len(set(tables["users"])):
         raise InvalidArgumentError("a user is there twice, with two passwords: dump one database")
+    # Without a footer, only the roles show that users are missing. MySQL dumps the users last.
+    last_of = {table: max(row[0].lower() for row in tables[table]) for table in ("users", "roles")}
+    has_footer = any(
+        re.search(last, script[-4096:], re.MULTILINE) for _, last in _FIRST_AND_LAST_LINES
+    )
+    if not has_footer and last_of["roles"] > last_of["users"]:
+        raise InvalidArgumentError(f"it seems cut off, because users are missing: {_DUMP_AGAIN}")
     return tables
 
 
