@@ -86,7 +86,8 @@ class NacosServer:
                     answer = await self.http.send("POST", path, None, body, _FORM)
                     if answer.status == 200 or answer.status in _DENIED:
                         break
-                if answer.status in _DENIED:
+                # Nacos 3.0 answers a wrong password with 500.
+                if answer.status in (*_DENIED, 500):
                     raise OldRegistryError(
                         f"Nacos rejected the user name or the password ({answer.request});"
                         " correct USER:PASSWORD in --credentials-file"
