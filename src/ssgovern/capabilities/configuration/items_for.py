@@ -433,6 +433,9 @@ class ItemsFor:
         request.version.author, request.version.credential = self._author, self._credential
         if self._is_from_nacos:
             await self._keep_from_nacos(key, request.version)
+            if (guarded := key.service.removesuffix(SCHEMA)) not in ("", key.service):
+                # Whether a schema is accepted would reveal parts of the secret that it guards.
+                await self._keep_from_nacos(key._replace(service=guarded), pb.ConfigVersion())
         await self._maybe_seal(key, request.version, was_secret if secret is None else secret)
         return request
 

@@ -171,6 +171,8 @@ def test_nacos_admin_has_only_ordinary_items_and_nacos_secrets(tmp_path: Path) -
                 assert (await _item(served, method, name)).status_code == 403, (method, name)
             key = await _item(served, method, "ssg-migrate/nacos-token-key", tenant="ssg-system")
             assert key.status_code == 403
+        assert (await _item(served, "POST", "own.schema.json")).status_code == 403
+        assert (await _item(served, "POST", "orders.schema.json")).status_code == 200
         search = await _item(served, "GET", "@*", search="blur", pageNo="1", pageSize="9")
         assert search.json()["pageItems"] == []
         instance = {"serviceName": "a", "ip": "10.0.0.1", "port": "1"}
