@@ -8,6 +8,8 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.bridges.migrate.command
+    import ssgovern.bridges.migrate.console
+    import ssgovern.bridges.migrate.nacos.doctor
 
     here = ssgovern.bridges.migrate
 else:
@@ -17,6 +19,8 @@ else:
 def _describe() -> Capability[None, None]:
     return Capability(
         "migrate",
+        console=lambda: here.console.CONSOLE,
+        doctor=lambda: here.nacos.doctor.check,
         commands={
             "migrate": (
                 lambda: here.command.migrate,

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn, TypeAlias
 
 from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy
@@ -23,6 +23,9 @@ from ssgovern.bridges.migrate.sides.side import (
 from ssgovern.cli.output import counted
 from ssgovern.errors import PermissionDeniedError, Retry, SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
+
+SideLists: TypeAlias = dict[RegistrySource, Sequence[SideInstance] | None]
+"""Each side's instances; None if it could not be read."""
 
 
 class BridgeDirection(NamedTuple):
@@ -82,13 +85,18 @@ class Bridge:
         lists = await self._read_both(must_read=must_read, is_first=is_first)
         self._is_in_step = None not in lists.values()
         now_s = asyncio.get_running_loop().time()
+        sources, targets = await self._edited(lists, now_s)
         async with TaskGroup() as tasks:
             for each in self._directions:
-                changes = each.mirror.plan(lists[each.source], lists[each.target], now_s)
+                changes = each.mirror.plan(sources[each.source], targets[each.target], now_s)
                 self._report_held(each)
                 if self._is_in_step:
                     self._forget_refusals(each.target, changes)
                 tasks.create_task(self._apply(each, changes))
+
+    async def _edited(self, lists: SideLists, _now_s: float, /) -> tuple[SideLists, SideLists]:
+        """Return the lists that the mirrors are to see as their sources, and as their targets."""
+        return lists, lists
 
     async def remove_copies(self) -> None:
         """Remove the copies from the targets. This works even if the sources are down."""
@@ -121,9 +129,7 @@ class Bridge:
             # copies that are about to expire.
             await asyncio.sleep(every_s if has_copies else min(every_s, 0.2))
 
-    async def _read_both(
-        self, *, must_read: bool, is_first: bool
-    ) -> dict[RegistrySource, list[SideInstance] | None]:
+    async def _read_both(self, *, must_read: bool, is_first: bool) -> SideLists:
         async def read(side: RegistrySource) -> list[SideInstance] | None:
             try:
                 listed = await side.read(self._wanted)

@@ -11,7 +11,9 @@ from click.core import ParameterSource
 
 from ssgovern import limits
 from ssgovern.bridges.migrate.check.command import check
+from ssgovern.bridges.migrate.nacos.command import bridge, finish
 from ssgovern.bridges.migrate.options import (
+    check_bridge_name,
     login_options,
     open_old,
     patterns_option,
@@ -24,13 +26,11 @@ from ssgovern.bridges.migrate.sides.eureka import EurekaSide
 from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
 from ssgovern.bridges.migrate.users.command import import_users
 from ssgovern.cli.options import Target, client_command
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, check_name
+from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group
 from ssgovern.runtime.real import RealRuntime
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-_NAME_CHARS_MAX = 64
 
 
 def _bridge_options(function: F) -> F:
@@ -71,10 +71,14 @@ def migrate() -> None:
     """Keep ss-govern and Eureka, Nacos or Consul in step while services move.
 
     Each side gets a copy of the instances that only the other side has, so callers find every
-    service wherever it registers. Originals are never changed. Runs until Ctrl-C.
+    service wherever it registers. The `from-` commands run until Ctrl-C, and change no original.
+
+    To leave a whole Nacos by one change at a load balancer, run `check`, `import-users`, `bridge`
+    and `finish`, in this order.
 
     \b
     Examples:
+      ss-govern migrate bridge http://nacos-1:8848 --credentials-file nacos.txt
       ss-govern migrate from-eureka http://eureka:8761/eureka --dry-run
       ss-govern migrate from-nacos http://nacos:8848 --config '*'
       ss-govern migrate from-consul http://127.0.0.1:8500 --service 'shop-*'
@@ -83,6 +87,8 @@ def migrate() -> None:
 
 migrate.add_command(check)
 migrate.add_command(import_users)
+migrate.add_command(bridge)
+migrate.add_command(finish)
 
 
 @migrate.command("from-eureka")
@@ -196,10 +202,7 @@ def _open(
     """Validate the options; return the connection to the old registry, and its credentials."""
     if options.items and (options.direction == "out" or options.remove_copies):
         raise click.UsageError("--config only copies into ss-govern; leave it out here")
-    if options.name:
-        check_name("--name", options.name)
-        if len(options.name) > _NAME_CHARS_MAX:
-            raise click.UsageError(f"--name may have at most {_NAME_CHARS_MAX} characters")
+    check_bridge_name(options.name)
     http, credentials = open_old(
         title, url, defaults, target.timeout_s, options.credentials_file, options.old_ca, *variables
     )

@@ -58,6 +58,8 @@ class TargetTraits(NamedTuple):
     """Whether instances without a port get no copy."""
     ids_move: bool = True
     """Whether an instance with the id of a missing original is that original, which has moved."""
+    keeps_weight: bool = False
+    """Whether a listed copy has the weight that was written, unless an operator has changed it."""
 
 
 class _Written(NamedTuple):
@@ -129,7 +131,7 @@ class Mirror:
             before, previous = known.get(key), self.copies.get(key)
             copy = before[1] if before and before[0] is original else copy_of(original, self.origin)
             self._wanted[key] = original, copy
-            if key not in occupied and (previous is None or _differs(copy, previous)):
+            if key not in occupied and (previous is None or self._differs(copy, previous)):
                 changes.append(PutCopy(copy, previous))
         orphans = [key for key in self.copies if key not in originals and key not in occupied]
         return changes + self._removals(orphans, target, now_s)
@@ -148,6 +150,12 @@ class Mirror:
         """Record that the target refused to renew a copy, so that the next plan restores it."""
         if self.copies.get(copy.key) == copy:
             self.on_applied(RemoveCopy(copy, has_moved=False), now_s)
+
+    def _differs(self, wanted: SideInstance, found: SideInstance) -> bool:
+        new, old = wanted.instance, found.instance
+        # Nacos rounds a weight below 1 of ours up.
+        is_reweighted = self._traits.keeps_weight and abs(new.weight - old.weight) >= 1
+        return wanted.digest != found.digest or new.available != old.available or is_reweighted
 
     def _own_copies(
         self, target: Sequence[SideInstance], now_s: float
@@ -209,10 +217,6 @@ def _best_by_address(originals: Iterable[SideInstance]) -> dict[ServiceAddress, 
         key=lambda it: (it.key, it.instance.available, it.instance.healthy, it.instance.id),
     )
     return {each.key: each for each in ranked}
-
-
-def _differs(wanted: SideInstance, found: SideInstance) -> bool:
-    return wanted.digest != found.digest or wanted.instance.available != found.instance.available
 
 
 def _digest(copy: SideInstance | None) -> str | None:

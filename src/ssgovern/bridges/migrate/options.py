@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import click
 
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.model import check_name
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -18,6 +19,7 @@ CREDENTIALS_VARIABLE = "SS_GOVERN_MIGRATE_CREDENTIALS"
 NACOS_DEFAULTS = 8848, "/nacos"
 """The port and the path of a URL that names neither."""
 _CREDENTIALS_BYTES_MAX = 16 << 10
+_NAME_CHARS_MAX = 64
 
 
 def seconds_option(
@@ -47,6 +49,14 @@ def login_options(function: F) -> F:
         f"  [env with the value: {CREDENTIALS_VARIABLE}]",
     )
     return credentials(old_ca(function))
+
+
+def check_bridge_name(name: str) -> None:
+    """Validate `--name`, which may be empty."""
+    if name:
+        check_name("--name", name)
+    if len(name) > _NAME_CHARS_MAX:
+        raise click.UsageError(f"--name may have at most {_NAME_CHARS_MAX} characters")
 
 
 def open_old(

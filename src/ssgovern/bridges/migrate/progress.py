@@ -36,6 +36,10 @@ class BridgeProgress:
         """Return the texts of the unresolved problems, oldest first."""
         return list(self._problems.values())
 
+    def by_subject(self) -> dict[object, str]:
+        """Return the texts of the unresolved problems by their subjects, oldest first."""
+        return dict(self._problems)
+
     def instance(self, target: str, change: CopyChange, why_removed: str = "") -> None:
         """Print a change to a copy."""
         copy = change.copy

@@ -351,11 +351,11 @@ class ItemsFor:
         publish = partial(
             self.publish, key, if_version=if_version, was_secret=was_secret, repeatable=repeatable
         )
-        return await _or_text(publish, key, version)
+        return await or_text(publish, key, version)
 
     async def validate_or_text(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
         """Modify `version` as `publish_or_text` would, without publishing it."""
-        await _or_text(partial(self.validate, key), key, version)
+        await or_text(partial(self.validate, key), key, version)
 
     async def validate(
         self,
@@ -517,11 +517,12 @@ class ItemsFor:
         )
 
 
-async def _or_text(
+async def or_text(
     publish: Callable[[pb.ConfigVersion], Awaitable[pb.PublishConfigResponse]],
     key: ServiceKey,
     version: pb.ConfigVersion,
 ) -> pb.PublishConfigResponse:
+    """Publish a version; if it is not valid for its type, change it to text and publish that."""
     try:
         return await publish(version)
     except InvalidArgumentError as error:

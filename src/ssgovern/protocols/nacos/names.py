@@ -14,6 +14,8 @@ PUBLIC = "public"
 NACOS_GROUP = "DEFAULT_GROUP"
 NAMESPACES_GROUP = "nacos-namespaces"
 """The group of `public` that has an item for each created namespace."""
+BRIDGE_HEADER = "ssg-bridge"
+"""Marks the requests of `migrate bridge`, which are meant for a real Nacos and never for us."""
 
 
 class SpelledKey(NamedTuple):

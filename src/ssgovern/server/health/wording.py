@@ -426,6 +426,53 @@ WORDING = {
             "请在每个节点上设置相同的值，并逐个重启。",
         ),
     ),
+    "nacos-bridge.stopped": (
+        Text(
+            "the bridge to Nacos has stopped, and has copied nothing for {time}",
+            "到 Nacos 的桥已停止，已有 {time} 未同步",
+        ),
+        Text(
+            "start `ss-govern migrate bridge` again before its copies expire. If you have given up"
+            " the move, run it with --remove-copies.",
+            "请在拷贝过期前重新启动 `ss-govern migrate bridge`。"
+            "如果已放弃迁移，请加上 --remove-copies 运行它。",
+        ),
+    ),
+    "nacos-bridge.stale": (
+        Text(
+            "the bridge to Nacos runs, but has not been in step for {time}",
+            "到 Nacos 的桥正在运行，但已有 {time} 未完成同步",
+        ),
+        Text(
+            "fix what the bridge's output names, and do not switch the balancer until then.",
+            "请解决桥输出中指出的问题，在此之前不要切换负载均衡。",
+        ),
+    ),
+    "nacos-bridge.conflicts": (
+        Text(
+            "items that differ between Nacos and ss-govern and need a person's decision: {n}",
+            "有 {n} 个配置项在 Nacos 和 ss-govern 中不一致，需要人工决定",
+        ),
+        Text(
+            "publish the right content on the side that lacks it, or delete the item there. The"
+            " bridge overwrites neither side.",
+            "请在内容不正确的一侧发布正确的内容，或在该侧删除配置项。桥不会覆盖任何一侧。",
+        ),
+    ),
+    "nacos-bridge.problems": (
+        Text("the bridge to Nacos has problems: {n}", "到 Nacos 的桥有 {n} 个问题"),
+        Text("the bridge's output names each of them.", "桥的输出中列出了每个问题。"),
+    ),
+    "nacos-bridge.left": (
+        Text(
+            "things that the bridge to Nacos cannot carry: {n}",
+            "有 {n} 项内容无法由 到 Nacos 的桥同步",
+        ),
+        Text(
+            "`ss-govern migrate bridge --dry-run` names each of them, with its remedy.",
+            "`ss-govern migrate bridge --dry-run` 会列出每一项及其解决办法。",
+        ),
+    ),
     "token-expiry": (
         Text("the token {token} expires in {time}", "令牌 {token} 将在 {time} 后过期"),
         _NEW_TOKEN,

@@ -37,6 +37,7 @@ from ssgovern.bridges.migrate.sides.shapes import (
 from ssgovern.bridges.migrate.sides.side import for_each
 from ssgovern.model.hosts import without_brackets
 from ssgovern.protocols.nacos.names import PUBLIC
+from ssgovern.protocols.nacos.service_settings import NO_CHECKER
 
 IN_TURN = 20
 """How many unchanged services, or items, one call reads again in detail."""
@@ -136,14 +137,15 @@ class NacosReader:
                 is_persistent = any(each.get("ephemeral") is False for each in first)
             elif b"not found" not in answer.body:
                 self.server.http.checked(answer)
-        selector = pairs_in(row.get("selector")).get("type", "")
+        selector, checkers = pairs_in(row.get("selector")).get("type", ""), _checkers(row)
         self._details.pop(key, None)
         self._details[key] = ServiceDetail(
             number_in(row.get("protectThreshold"), 0.0),
             pairs_in(row.get("metadata")),
             "" if selector == "none" else selector,
             is_persistent,
-            _unusual_probes(row) if is_persistent else (),
+            tuple(name for name, it in checkers if is_persistent and it not in ("TCP", NO_CHECKER)),
+            tuple(name for name, it in checkers if it == NO_CHECKER),
         )
         return self._details[key]
 
@@ -233,14 +235,18 @@ def _hosts(clusters: object) -> tuple[NacosHost, ...]:
     return tuple(hosts)
 
 
-def _unusual_probes(service: dict[str, Any]) -> tuple[str, ...]:
-    clusters = service.get("clusters") or list((service.get("clusterMap") or {}).values())
-    return tuple(
-        text_in(each.get("name") or each.get("clusterName"))
-        for each in objects_in(clusters, "clusters")
-        if pairs_in(each.get("healthChecker")).get("type", "TCP") != "TCP"
-        or each.get("useInstancePortForCheck") is False
+def _checkers(service: dict[str, Any]) -> list[tuple[str, str]]:
+    """Return each cluster's name, with the type of its check."""
+    clusters = service.get("clusters") or list(
+        object_in(service.get("clusterMap") or {}, "clusters").values()
     )
+    found = []
+    for each in objects_in(clusters, "clusters"):
+        kind = pairs_in(each.get("healthChecker")).get("type", "TCP")
+        if kind == "TCP" and each.get("useInstancePortForCheck") is False:
+            kind = "TCP on another port"
+        found.append((text_in(each.get("name") or each.get("clusterName")), kind))
+    return sorted(found)
 
 
 def _item(key: NacosKey, row: dict[str, Any], beta: object) -> ItemState:

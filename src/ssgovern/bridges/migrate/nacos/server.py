@@ -20,7 +20,10 @@ _NO_ROUTE = (404, 405, 410, 501)
 class NacosServer:
     """A Nacos 1, 2 or 3. Methods raise OldRegistryError, whose message holds no secret."""
 
-    def __init__(self, http: OldRegistryHttp, credentials: str) -> None:
+    def __init__(
+        self, http: OldRegistryHttp, credentials: str, headers: Mapping[str, str] | None = None
+    ) -> None:
+        self._headers = dict(headers or {})
         self.http = http
         self.requests = 0
         """The number of requests sent so far."""
@@ -63,7 +66,7 @@ class NacosServer:
     ) -> OldAnswer:
         """Send a request; log in first, and again if the token has expired."""
         body = urlencode(form or {}).encode()
-        fields = {**(_FORM if form else {}), **(headers or {})}
+        fields = {**self._headers, **(_FORM if form else {}), **(headers or {})}
         rejected = ""
         for _ in range(2):
             token = await self._log_in(rejected) if self._user else ""
@@ -83,8 +86,8 @@ class NacosServer:
                 body = urlencode({"username": self._user, "password": self._password}).encode()
                 for path in _LOGINS:
                     self.requests += 1
-                    answer = await self.http.send("POST", path, None, body, _FORM)
-                    if answer.status == 200 or answer.status in _DENIED:
+                    answer = await self.http.send("POST", path, None, body, self._headers | _FORM)
+                    if answer.status in (200, 400, *_DENIED):
                         break
                 # Nacos 3.0 answers a wrong password with 500.
                 if answer.status in (*_DENIED, 500):

@@ -45,7 +45,9 @@ class ServiceDetail(NamedTuple):
     """The selector's type; empty if there is none."""
     is_persistent: bool = False
     probes: tuple[str, ...] = ()
-    """The clusters whose check is not a TCP probe of each instance's own port."""
+    """The clusters with a check other than a TCP probe of each instance's own port."""
+    unprobed: tuple[str, ...] = ()
+    """The clusters whose checks are turned off."""
 
 
 class NacosService(NamedTuple):

@@ -146,7 +146,7 @@ class OurSide:
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Renew the copies' leases, one for each service; return the copies that were lost."""
         one_each = {copy.service: copy for copy in copies}
-        leases = [(self._key(copy), self._lease(copy)) for copy in one_each.values()]
+        leases = [(self._key(copy), self._grant(copy)) for copy in one_each.values()]
         outcomes = dict(zip(one_each, await self._registrar.renew_all(leases), strict=True))
         for outcome in outcomes.values():
             if isinstance(outcome, SsGovernError):
@@ -162,7 +162,10 @@ class OurSide:
     def _key(self, copy: SideInstance) -> ServiceKey:
         return valid_key(self._namespace, self._group, copy.service)
 
-    def _lease(self, copy: SideInstance) -> LeaseGrant:
+    def _lease(self, copy: SideInstance) -> LeaseGrant | None:
+        return self._grant(copy)
+
+    def _grant(self, copy: SideInstance) -> LeaseGrant:
         name = "\0".join(("migrate", copy.origin, *self._key(copy)))
         secret = hashlib.sha256(name.encode()).digest()[:SESSION_SECRET_BYTES]
         return LeaseGrant(secret, self._ttl_ms)

@@ -28,7 +28,7 @@ from ssgovern.protocols.nacos.http.call import (
     unsupported,
 )
 from ssgovern.protocols.nacos.http.multipart import read_multipart
-from ssgovern.protocols.nacos.names import application_of
+from ssgovern.protocols.nacos.names import BRIDGE_HEADER, application_of
 from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign import tickets
@@ -213,6 +213,7 @@ def _fields_of(request: Request) -> Fields:
 async def _authenticated(
     parts: NacosParts, handle: NacosHandler, version: int, request: Request
 ) -> Response:
+    _refuse_bridge(request)
     fields = _fields_of(request)
     try:
         caller = request.caller = await _caller_of(parts, request, fields)
@@ -238,6 +239,15 @@ def _note_statements(request: Request, fields: Fields, *, is_owner: bool) -> Non
         request.stated_address = fields.text("clientIP")
 
 
+def _refuse_bridge(request: Request) -> None:
+    """A bridge that took this port for Nacos would write copies over their own originals."""
+    if BRIDGE_HEADER in request.headers:
+        raise InvalidArgumentError(
+            "this is ss-govern, not Nacos: give the bridge the addresses of Nacos's own servers,"
+            " not the balancer's"
+        )
+
+
 async def _caller_of(parts: NacosParts, request: Request, fields: Fields) -> Caller:
     headers, callers = request.headers, parts.context.callers
     address, is_tls = request.address, request.is_tls
@@ -249,6 +259,7 @@ async def _caller_of(parts: NacosParts, request: Request, fields: Fields) -> Cal
 
 
 async def _log_in(parts: NacosParts, request: Request) -> Response:
+    _refuse_bridge(request)
     fields, context = _fields_of(request), parts.context
     user, password = fields.text("username"), fields.text("password")
     ttl_s = _TICKET_S if context.access.enforced else _OPEN_TICKET_S

@@ -180,7 +180,7 @@ def test_late_alarms_are_a_finding(is_late: bool, monkeypatch: pytest.MonkeyPatc
     ledger = AlarmLedger(evaluator="node-1", is_late=is_late)
     monkeypatch.setattr(surveying, "read_record", AsyncMock(return_value=ledger))
     survey = surveying.ClusterSurvey(AsyncMock())
-    for other in ("_nodes", "_collectors", "_storage", "_gateways", "_rules"):
+    for other in ("_nodes", "_collectors", "_storage", "_gateways", "_rules", "_bridges"):
         monkeypatch.setattr(survey, other, AsyncMock(return_value=[]))
     problems = [each.problem for each in asyncio.run(survey.check())["alarms"]]
     assert problems == ["the collector node-1 evaluates the alarms over a minute late"] * is_late

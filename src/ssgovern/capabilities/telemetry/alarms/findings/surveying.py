@@ -20,6 +20,7 @@ from ssgovern.capabilities.telemetry.doctor import about_collector, check_runnin
 from ssgovern.capabilities.telemetry.queries import CollectorsQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.cli.doctor.bridges import bridge_reports
 from ssgovern.cli.doctor.visit import namespaces_of
 from ssgovern.core.controller.access_codec import state_to_show
 from ssgovern.errors import SsGovernError, UnavailableError
@@ -66,6 +67,7 @@ class ClusterSurvey:
             group.create_task(self._run("alarms", self._alarms))
             group.create_task(self._run("gateways", self._gateways))
             group.create_task(self._run("rules", self._rules))
+            group.create_task(self._run("bridges", self._bridges))
         return self._findings
 
     def is_unchecked(self, finding: OpenFinding) -> bool:
@@ -154,6 +156,11 @@ class ClusterSurvey:
             ]
         self._rounds_of_rules += 1
         return self._withheld
+
+    async def _bridges(self) -> list[Finding]:
+        reports = await bridge_reports(await self._context.cluster.registry())
+        now_ms = self._context.runtime.wall_ms()
+        return [finding for each in reports for finding in each.findings(now_ms)]
 
 
 def for_people(findings: list[Finding]) -> Iterator[Finding]:

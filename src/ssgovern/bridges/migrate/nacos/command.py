@@ -1,0 +1,237 @@
+"""`ss-govern migrate bridge` and `ss-govern migrate finish`."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+import click
+
+from ssgovern import limits
+from ssgovern.bridges.migrate.check.final import obstacles_to_finish
+from ssgovern.bridges.migrate.nacos import ending
+from ssgovern.bridges.migrate.nacos.running import NacosMove, WholeOptions
+from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.options import (
+    NACOS_DEFAULTS,
+    check_bridge_name,
+    login_options,
+    open_old,
+    patterns_option,
+    seconds_option,
+)
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.running import fail
+from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX
+from ssgovern.bridges.migrate.sides.side import OldRegistryError
+from ssgovern.bridges.migrate.users.tokens import stop_issuing
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.interrupt import until_stopped
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import counted
+from ssgovern.errors import PermissionDeniedError
+from ssgovern.protocols.nacos.names import BRIDGE_HEADER
+from ssgovern.server.api.cluster_client import ClusterClient
+
+_name_option = click.option(
+    "--name",
+    default="",
+    help="Bridges with the same name share their copies.  [default: from the URL]",
+)
+
+
+class _Opened(NamedTuple):
+    move: NacosMove
+    client: ClusterClient
+    server: NacosServer
+    credentials: str
+    progress: BridgeProgress
+
+
+@click.command("bridge")
+@click.argument("url")
+@patterns_option(
+    "--skip", "skipped", "Leave out the services and items whose NAMESPACE/GROUP/NAME matches."
+)
+@click.option(
+    "--direction",
+    type=click.Choice(["both", "in"]),
+    default="both",
+    show_default=True,
+    help="`in` never writes to Nacos, so you cannot simply go back.",
+)
+@click.option("--dry-run", is_flag=True, help="Show what would be copied, and change nothing.")
+@click.option(
+    "--remove-copies", is_flag=True, help="Give up the move: remove the copies, and exit."
+)
+@seconds_option("--interval", 1.0, 0.05, 10, "Time between comparisons.")
+@seconds_option(
+    "--ttl", 120.0, limits.LEASE_TTL_MS_MIN / 1000, SILENCE_S_MAX, "How long copies outlive it."
+)
+@seconds_option("--hold", 45.0, 0, 86_400, "Delay of removals in a switch, or after an outage.")
+@_name_option
+@login_options
+@client_command
+async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: Any) -> int:
+    """Keep a whole Nacos and ss-govern in step, so that clients can switch and switch back.
+
+    Carries all namespaces and groups in both directions: instances, configuration, beta releases
+    and services' settings. Runs until `migrate finish` or Ctrl-C.
+
+    URL names Nacos's own servers, separated by commas, and not the balancer that you will switch.
+    The bridge needs an administrator's login at Nacos, and an admin's token here. --namespace is
+    the nodes' nacos.namespace, which stands for Nacos's `public`.
+
+    \b
+    Examples:
+      ss-govern migrate bridge http://nacos-1:8848 --credentials-file nacos.txt --dry-run
+      ss-govern migrate bridge http://nacos-1:8848,http://nacos-2:8848 --credentials-file nacos.txt
+    """
+    login = given.pop("credentials_file"), given.pop("old_ca")
+    options = WholeOptions(**given)
+    is_single = options.dry_run or remove_copies
+    if is_single:
+        options = options._replace(hold=0.0)
+    work = _remove_copies if remove_copies else _dry_run if options.dry_run else _keep_in_step
+    return await _run(target, url, login, options, work, with_time=not is_single)
+
+
+@click.command("finish")
+@click.argument("url")
+@click.option(
+    "--force", is_flag=True, help="Finish although Nacos has clients, differs, or does not answer."
+)
+@click.option("--dry-run", is_flag=True, help="Only tell whether the move can be finished.")
+@_name_option
+@login_options
+@client_command
+async def finish(
+    target: Target, /, url: str, name: str, *, force: bool, dry_run: bool, **login: str | None
+) -> int:
+    """End the move from Nacos. You cannot go back afterwards.
+
+    Refuses while clients use Nacos, or while the two sides differ. Otherwise it stops the bridge,
+    makes Nacos's persistent instances our own, removes the other copies on both sides, and stops
+    issuing tokens that Nacos accepts. Give it the same URL and --name as `migrate bridge`.
+
+    \b
+    Examples:
+      ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt --dry-run
+      ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt
+    """
+
+    async def work(opened: _Opened) -> int:
+        move, progress = opened.move, opened.progress
+        await ending.require_known(move)
+        was_finished = await move.register.is_finished()
+        if not was_finished and await _count_obstacles(target, opened, force=force) and not force:
+            progress.note("nothing was changed; fix this and try again, or finish with --force")
+            return EXIT_FAILED
+        if dry_run:
+            progress.note("the move is finished" if was_finished else "the move can be finished")
+            return EXIT_OK
+        return await _finish(opened)
+
+    files = login["credentials_file"], login["old_ca"]
+    return await _run(target, url, files, WholeOptions(name), work, with_time=False)
+
+
+async def _run(
+    target: Target,
+    url: str,
+    files: tuple[str | None, str | None],
+    options: WholeOptions,
+    work: Callable[[_Opened], Awaitable[int]],
+    *,
+    with_time: bool,
+) -> int:
+    check_bridge_name(options.name)
+    if target.group:
+        raise click.UsageError("this command covers all groups; leave --group out")
+    http, credentials = open_old("Nacos", url, NACOS_DEFAULTS, target.timeout_s, *files)
+    server = NacosServer(http, credentials, {BRIDGE_HEADER: "1"})
+    client = ClusterClient(lambda: connected(target, name="ss-govern migrate"))
+    progress = BridgeProgress(as_json=target.json, with_time=with_time)
+    move = NacosMove(target, client, server, options, progress)
+    try:
+        try:
+            await move.register.reports()
+        except PermissionDeniedError:
+            raise PermissionDeniedError("this command needs a token with the role admin") from None
+        return await work(_Opened(move, client, server, credentials, progress))
+    except OldRegistryError as error:
+        return fail(error, as_json=target.json)
+    finally:
+        await http.close()
+        await client.close()
+
+
+async def _keep_in_step(opened: _Opened) -> int:
+    move, progress = opened.move, opened.progress
+    await move.register.enter()
+    if await move.register.is_finished():
+        progress.note(f"the move from {move.register.origin} is finished, so no bridge may run")
+        return EXIT_FAILED
+    progress.note(f"keeping all of Nacos at {opened.server.http.servers[0]} in step; Ctrl-C stops")
+    why = "the move is finished"
+    if await until_stopped(move.run()) != EXIT_OK:
+        why = "the copies expire after --ttl unless a bridge runs"
+    progress.note(f"stopped after {counted(opened.server.requests, 'request')} to Nacos; {why}")
+    return EXIT_OK
+
+
+async def _dry_run(opened: _Opened) -> int:
+    await opened.move.compare_once()
+    opened.progress.note(opened.move.summary())
+    return EXIT_FAILED if opened.progress.problems else EXIT_OK
+
+
+async def _remove_copies(opened: _Opened) -> int:
+    move, progress = opened.move, opened.progress
+    await ending.require_known(move)
+    if await move.register.count_running():
+        raise click.UsageError("a bridge is running, and would write the copies again; stop it")
+    # A wrong password or address must fail before anything is removed.
+    await opened.server.is_v3()
+    await move.bridge.remove_copies()
+    if not (progress.problems or move.is_dry):
+        await move.register.remove_report()
+    progress.note(f"{counted(progress.changes, 'change')}; configuration stays on both sides")
+    return EXIT_FAILED if progress.problems else EXIT_OK
+
+
+async def _count_obstacles(target: Target, opened: _Opened, *, force: bool) -> int:
+    opened.progress.note("comparing both sides")
+    try:
+        # Through the bridge's own connection first, which our Nacos port refuses.
+        await opened.server.is_v3()
+        obstacles = await obstacles_to_finish(target, opened.server.http, opened.credentials)
+    except OldRegistryError as error:
+        if not force:
+            raise
+        obstacles = [str(error)]
+    for each in obstacles:
+        opened.progress.note(f"{'ignored' if force else 'cannot finish'}: {each}")
+    return len(obstacles)
+
+
+async def _finish(opened: _Opened) -> int:
+    move, client, progress = opened.move, opened.client, opened.progress
+    await move.register.note_finished()
+    await ending.wait_for_bridges(move, progress)
+    adopted = await ending.adopt_persistent(move, client, progress)
+    progress.note(await stop_issuing(await client.registry()))
+    try:
+        await move.bridge.remove_copies()
+    except OldRegistryError as error:
+        progress.note(f"the copies in Nacos stay until they expire: {error}")
+    if progress.problems:
+        progress.note("some copies could not be removed; run this command again")
+        return EXIT_FAILED
+    await move.register.remove_report()
+    progress.note(
+        f"the move is finished, with {counted(adopted, 'persistent instance')} taken over;"
+        " you can turn Nacos off"
+    )
+    return EXIT_OK

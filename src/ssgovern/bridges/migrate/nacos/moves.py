@@ -1,0 +1,334 @@
+"""Follows instances that move between Nacos and ss-govern without a restart. Pure.
+
+When a balancer switches, every instance vanishes at one side, and registers at the other some
+seconds later. A plain mirror would remove its copy in between. This module therefore edits the
+lists that the two mirrors see:
+
+- An instance that vanishes *lingers* in its list for a moment, and for `hold_s` during a switch.
+- An instance that has arrived at one side hides its leftover registration at the other, so that a
+  copy is in place before the leftover ends.
+- When clients go back to Nacos, ours *stand in* for their registrations there, because a node
+  keeps a lost connection's instances for less time than it takes to see them in Nacos.
+
+A client of Nacos 1 sends heartbeats, and Nacos accepts them for a copy at its address. Such a
+client never registers again when it goes back, so its copy is *handed over*: it loses its marks,
+and stays for as long as the client's heartbeats keep it.
+
+Invariants: only originals are sources, so copies never loop. Every edit ends within `hold_s`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from typing import NamedTuple
+
+from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance, is_portless
+from ssgovern.model import ServiceKey
+
+LINGER_S = 3.0
+"""Within this time after a cut, the first clients of a switch have registered again."""
+_EVIDENCE_S = 10.0
+"""How long a move or a loss counts as a sign of a switch."""
+_SWITCH_SHARE = 0.1
+"""The share of a side's addresses that must leave at once to count as a switch."""
+_LAG_S = 3.0
+"""How long Nacos may take to list a write."""
+_SWEEP_S = 6.0
+"""Nacos looks for missing heartbeats every 5 s."""
+
+
+class Lifespan(Enum):
+    """What keeps an instance registered."""
+
+    CONNECTION = "connection"
+    """A Nacos client's connection. Nacos's own lists do not tell this from heartbeats."""
+    HEARTBEATS = "heartbeats"
+    PERSISTENT = "persistent"
+    OTHER = "other"
+    """A client of another protocol than Nacos's."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlacedInstance(SideInstance):
+    """An instance of any namespace and group. `service` is `NAMESPACE/GROUP/NAME`."""
+
+    place: ServiceKey = field(kw_only=True)
+    lifespan: Lifespan = field(kw_only=True)
+    ip: str = field(kw_only=True)
+    """The host as Nacos's clients see it: an IPv6 address may have brackets."""
+    silence_s: float = field(kw_only=True, default=15.0)
+    """After this time without a heartbeat, both sides call the instance unhealthy."""
+
+
+class CarryChanges(NamedTuple):
+    """Repeat an operator's changes on an instance that has moved, and registered without them."""
+
+    is_to_nacos: bool
+    arrived: PlacedInstance
+    wanted: PlacedInstance
+
+
+class HandOver(NamedTuple):
+    """Turn the copy in Nacos into a plain registration, which only its client keeps alive."""
+
+    original: PlacedInstance
+
+
+class MirrorLists(NamedTuple):
+    """One side's list, as the source of one mirror and as the target of the other."""
+
+    source: list[PlacedInstance]
+    target: list[PlacedInstance]
+
+
+class _Timed(NamedTuple):
+    instance: PlacedInstance
+    since_s: float
+
+
+class _Side:
+    """What is known of one side's originals."""
+
+    def __init__(self) -> None:
+        self.listed: Sequence[PlacedInstance] = ()
+        self.present: dict[ServiceAddress, PlacedInstance] = {}
+        self.is_known = False
+        self.gone: dict[ServiceAddress, _Timed] = {}
+        """The instances that linger, as they were last seen."""
+        self.failed: dict[ServiceAddress, _Timed] = {}
+        """The instances that have just become unhealthy, as they were before."""
+        self.arrived: dict[ServiceAddress, float] = {}
+        """The instances that have moved here, each with the time of its arrival."""
+        self.carried: dict[ServiceAddress, _Timed] = {}
+        """The arrivals with an operator's changes, until this side lists those changes."""
+        self.left_at_s = -math.inf
+        """When instances last seemed to leave this side in a switch."""
+
+    def on_listed(self, listed: Sequence[PlacedInstance], now_s: float) -> list[PlacedInstance]:
+        """Take a new list, and return the originals that are new or have become healthy."""
+        before, was_known = self.present, self.is_known
+        self.listed, self.present, self.is_known = listed, {}, True
+        for each in listed:
+            if not each.origin and not is_portless(each.instance):
+                first = self.present.setdefault(each.key, each)
+                if each.instance.healthy and not first.instance.healthy:
+                    self.present[each.key] = each
+        for key in before.keys() - self.present.keys():
+            self.gone[key] = _Timed(before[key], now_s)
+        new = []
+        for key, each in self.present.items():
+            if (was := before.get(key)) is each:
+                continue
+            self.gone.pop(key, None)
+            was_healthy = was is not None and was.instance.healthy
+            if each.instance.healthy:
+                self.failed.pop(key, None)
+                if was_known and not was_healthy and (was is None or not _is_persistent(each)):
+                    new.append(each)
+            elif was is not None and was_healthy:
+                self.failed[key] = _Timed(was, now_s)
+        return new
+
+
+class Moves:
+    """Compares successive lists of both sides. All its state is soft."""
+
+    def __init__(self, hold_s: float, *, writes_nacos: bool = True) -> None:
+        self._hold_s = hold_s
+        self._writes_nacos = writes_nacos
+        self._nacos, self._ours = _Side(), _Side()
+        self._stand_ins: dict[ServiceAddress, _Timed] = {}
+        self._handed: dict[ServiceAddress, _Timed] = {}
+        """The copies that were handed over, until it is known where their clients are."""
+        self._back_at_s = -math.inf
+        self.pending: dict[ServiceAddress, CarryChanges | HandOver] = {}
+        """The writes to make before the mirrors' own. The caller removes those that it has made."""
+
+    def is_switching(self, now_s: float) -> bool:
+        """Whether instances have just moved, or many have vanished."""
+        return now_s - max(self._nacos.left_at_s, self._ours.left_at_s) < _EVIDENCE_S
+
+    def on_listed(
+        self,
+        nacos: Sequence[PlacedInstance] | None,
+        ours: Sequence[PlacedInstance] | None,
+        now_s: float,
+    ) -> tuple[MirrorLists, MirrorLists]:
+        """Return the edited lists of Nacos and of ss-govern. None is a side that was unreadable."""
+        new_there = [] if nacos is None else self._nacos.on_listed(nacos, now_s)
+        new_here = [] if ours is None else self._ours.on_listed(ours, now_s)
+        for each in new_there:
+            handed = self._handed.get(each.key)
+            # A copy that was handed over as healthy shows up whether or not its client is there.
+            if handed is None or not handed.instance.instance.healthy:
+                self._on_arrived(each, self._nacos, self._ours, now_s)
+        for each in new_here:
+            self._on_arrived(each, self._ours, self._nacos, now_s)
+        self._expire(now_s)
+        for side, other in ((self._nacos, self._ours), (self._ours, self._nacos)):
+            self._release_lingering(side, other, now_s)
+        self._follow_way_back(now_s)
+        return self._lists_of_nacos(), self._lists_of_ours()
+
+    def _on_arrived(self, new: PlacedInstance, side: _Side, other: _Side, now_s: float) -> None:
+        key = new.key
+        for each in (self._handed, self._stand_ins, self.pending, other.arrived):
+            each.pop(key, None)
+        before = other.gone.pop(key, None)
+        if key in other.present:
+            before = _Timed(other.present[key], now_s)
+        if before is None or Lifespan.OTHER in (new.lifespan, before.instance.lifespan):
+            # A program that has changed its protocol has restarted, so no switch has moved it.
+            return
+        old = before.instance.instance
+        if old.healthy and not _is_persistent(new):
+            side.arrived[key], other.left_at_s = now_s, now_s
+        # After a longer absence, other metadata may be that of a restarted program.
+        is_same_process = old.healthy and now_s - before.since_s < _EVIDENCE_S
+        metadata = {**new.instance.metadata, **(old.metadata if is_same_process else {})}
+        wanted = replace(new.instance, enabled=old.enabled, weight=old.weight, metadata=metadata)
+        is_to_nacos = side is self._nacos
+        if wanted != new.instance and (self._writes_nacos or not is_to_nacos):
+            changed = replace(new, instance=wanted)
+            self.pending[key] = CarryChanges(is_to_nacos, new, changed)
+            side.carried[key] = _Timed(changed, now_s)
+
+    def _expire(self, now_s: float) -> None:
+        for side in (self._nacos, self._ours):
+            side.arrived = {k: at for k, at in side.arrived.items() if now_s - at < self._hold_s}
+            side.failed = _younger(side.failed, now_s - _EVIDENCE_S)
+            side.carried = {
+                key: _Timed(each, now_s if key in self.pending else since_s)
+                for key, (each, since_s) in side.carried.items()
+                if key in side.present and now_s - since_s < _LAG_S
+            }
+        self._stand_ins = _younger(self._stand_ins, now_s - self._hold_s)
+        for key, write in list(self.pending.items()):
+            if isinstance(write, HandOver):
+                is_wanted = key in self._handed
+            else:
+                is_wanted = key in (self._nacos if write.is_to_nacos else self._ours).present
+            if not is_wanted:
+                del self.pending[key]
+
+    def _release_lingering(self, side: _Side, other: _Side, now_s: float) -> None:
+        for key in side.gone.keys() & other.present.keys():
+            del side.gone[key]
+        lost = [each for each, since_s in side.gone.values() if now_s - since_s < LINGER_S]
+        count = _count_processes(lost)
+        is_several = count > 1 and len({each.service for each in lost}) > 1
+        if is_several and count >= _SWITCH_SHARE * _count_processes(side.present.values()):
+            side.left_at_s = now_s
+        side.gone = {
+            key: it
+            for key, it in side.gone.items()
+            if now_s - it.since_s < (self._hold_s if self._is_held(side, it) else LINGER_S)
+        }
+
+    @staticmethod
+    def _is_held(side: _Side, gone: _Timed) -> bool:
+        is_in_switch = gone.since_s < side.left_at_s + _EVIDENCE_S
+        return is_in_switch and gone.instance.lifespan is not Lifespan.OTHER
+
+    def _follow_way_back(self, now_s: float) -> None:
+        ours, nacos = self._ours, self._nacos
+        failed = [it for it, _ in ours.failed.values() if it.lifespan is Lifespan.HEARTBEATS]
+        moved = {key[1:] for key, at in nacos.arrived.items() if now_s - at < _EVIDENCE_S}
+        if (moved or failed) and now_s - self._back_at_s > _EVIDENCE_S:
+            clients = [
+                ours.failed[key].instance if key in ours.failed else each
+                for key, each in ours.present.items()
+                if each.lifespan in (Lifespan.CONNECTION, Lifespan.HEARTBEATS)
+            ]
+            beating = [each for each in clients if each.lifespan is Lifespan.HEARTBEATS]
+            if moved and len(moved) >= _SWITCH_SHARE * _count_processes(clients):
+                self._expect_in_nacos(clients, now_s)
+            elif _count_processes(failed) > max(1, _count_processes(beating) / 2):
+                self._expect_in_nacos(beating, now_s)
+        for each in failed:
+            if each.key in ours.present:
+                # It has probably crashed. If it has moved, its next heartbeat makes it healthy.
+                self._hand_over([ours.present[each.key]], now_s)
+        for key, (original, since_s) in list(self._handed.items()):
+            here, there = ours.present.get(key), nacos.present.get(key)
+            is_missed = there is not None and not there.instance.healthy
+            is_overdue = now_s - since_s > original.silence_s + _LAG_S
+            if here is not None and here.instance.healthy and (is_missed or is_overdue):
+                # The client has stayed with us, so a copy takes the place again.
+                ours.arrived[key] = now_s
+            elif now_s - since_s <= original.silence_s + _SWEEP_S:
+                continue
+            del self._handed[key]
+            self._stand_ins.pop(key, None)
+
+    def _expect_in_nacos(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
+        self._back_at_s = now_s
+        expected = [
+            it for it in clients if it.instance.healthy and it.key not in self._nacos.present
+        ]
+        self._stand_ins |= {each.key: _Timed(each, now_s) for each in expected}
+        self._hand_over([it for it in expected if it.lifespan is Lifespan.HEARTBEATS], now_s)
+
+    def _hand_over(self, originals: Iterable[PlacedInstance], now_s: float) -> None:
+        for each in originals if self._writes_nacos else ():
+            if each.key not in self._handed and each.key not in self._nacos.present:
+                self._handed[each.key] = _Timed(each, now_s)
+                self.pending[each.key] = HandOver(each)
+
+    def _lists_of_nacos(self) -> MirrorLists:
+        nacos, ours = self._nacos, self._ours
+        source = {key: it.instance for key, it in nacos.gone.items()} | nacos.present
+        for key in self._handed:
+            source.pop(key, None)
+        for each in (nacos.carried, self._stand_ins):
+            source |= {key: it.instance for key, it in each.items()}
+        # A copy replaces a registration by heartbeats, and stands beside one by a connection.
+        leftovers = {
+            key
+            for key in nacos.present.keys() & ours.present.keys()
+            if ours.present[key].instance.healthy
+            and not _is_persistent(nacos.present[key])
+            and (
+                not nacos.present[key].instance.healthy
+                or (key in ours.arrived and ours.present[key].lifespan is Lifespan.HEARTBEATS)
+            )
+        }
+        hidden = leftovers - {it.key for it in nacos.listed if it.origin} if leftovers else set()
+        return MirrorLists(list(source.values()), _without(nacos.listed, hidden, self._handed))
+
+    def _lists_of_ours(self) -> MirrorLists:
+        ours = self._ours
+        source = {key: it.instance for key, it in ours.gone.items()} | ours.present
+        source |= {key: it.instance for key, it in ours.carried.items()}
+        for key in self._handed:
+            source.pop(key, None)
+        leftovers = self._nacos.arrived.keys() | self._stand_ins.keys()
+        return MirrorLists(list(source.values()), _without(ours.listed, leftovers, {}))
+
+
+def _without(
+    listed: Sequence[PlacedInstance],
+    originals: set[ServiceAddress],
+    everything: dict[ServiceAddress, _Timed],
+) -> list[PlacedInstance]:
+    """Leave out the originals at some addresses, and all instances at others."""
+    if not originals and not everything:
+        return list(listed)
+    kept = (each for each in listed if each.origin or each.key not in originals)
+    return [each for each in kept if each.key not in everything]
+
+
+def _is_persistent(each: PlacedInstance) -> bool:
+    return each.lifespan is Lifespan.PERSISTENT
+
+
+def _count_processes(instances: Iterable[PlacedInstance]) -> int:
+    """Count the addresses, because one process of Dubbo registers many services."""
+    return len({(each.instance.host, each.instance.port) for each in instances})
+
+
+def _younger(timed: dict[ServiceAddress, _Timed], limit_s: float) -> dict[ServiceAddress, _Timed]:
+    return {key: each for key, each in timed.items() if each.since_s > limit_s}

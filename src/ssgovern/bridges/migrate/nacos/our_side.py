@@ -1,0 +1,155 @@
+"""All namespaces and groups of ss-govern as one side of the bridge.
+
+The copy of a persistent instance is persistent too. It has no lease, so it outlives the bridge.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from ssgovern.bridges.migrate.copies import MARKS, SideInstance
+from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.nacos.left_behind import is_reserved
+from ssgovern.bridges.migrate.nacos.moves import Lifespan, PlacedInstance
+from ssgovern.bridges.migrate.nacos.their_side import as_placed, shown
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
+from ssgovern.cli.doctor.visit import namespaces_of, stored_instances
+from ssgovern.errors import InvalidArgumentError, RevisionConflictError
+from ssgovern.model import ServiceKey, Status, instance_id
+from ssgovern.model.copies import origin_of
+from ssgovern.protocols.nacos import document
+from ssgovern.protocols.nacos.names import PUBLIC
+from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant
+from ssgovern.sdk.client.values import ServiceSummary
+from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.wire.codec import instance_from_wire, instance_to_wire
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+_MARK_KEPT_MS = 60_000
+"""As for an update through our Nacos port."""
+
+
+class WholeCluster(OurSide):
+    """Lists our instances as Nacos's clients see them, and holds the copies of Nacos's."""
+
+    traits = TargetTraits(ids_move=False)
+
+    def __init__(self, client: ClusterClient, public: str, *, ttl_s: float, timeout_s: float):
+        super().__init__(client, public, "", ttl_s=ttl_s, timeout_s=timeout_s)
+        self.namespaces: dict[str, None] = {}
+        """All that have had services. A node that does not answer leaves its own out of a list."""
+
+    async def find_namespaces(self) -> list[str]:
+        """Update `namespaces`, and return them."""
+        self.namespaces |= dict.fromkeys(await namespaces_of(await self._cluster_client.registry()))
+        if self._namespace != PUBLIC:
+            # No client of Nacos can name this one.
+            self.namespaces.pop(PUBLIC, None)
+        return list(self.namespaces)
+
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
+        """Return the instances of the wanted services. Only changed services are read again."""
+        known, self._unchanged = self._unchanged, {}
+        registry = await self._cluster_client.registry()
+
+        async def list_one(namespace: str) -> list[ServiceSummary]:
+            return await (await self._cluster_client.registry(namespace)).services()
+
+        async def read_one(summary: ServiceSummary) -> list[SideInstance]:
+            if summary in known:
+                return known[summary]
+            stored = await stored_instances(registry, summary.key)
+            return [_placed(summary.key, each) for each in stored]
+
+        services = [
+            each
+            for listed in await for_each(await self.find_namespaces(), list_one)
+            for each in listed
+            if each in known
+            or (wanted(shown(each.key)) and not is_reserved(each.key, is_item=False))
+        ]
+        self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
+        return [each for found in self._unchanged.values() for each in found]
+
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
+        """Register a copy."""
+        if as_placed(copy).lifespan is Lifespan.PERSISTENT:
+            copy = replace(copy, instance=replace(copy.instance, ephemeral=False))
+        return await super().put(copy, previous)
+
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
+        """Renew the copies that have a lease."""
+        return await super().renew([each for each in copies if self._lease(each)])
+
+    async def carry(self, arrived: PlacedInstance, wanted: PlacedInstance) -> None:
+        """Update an instance as an operator."""
+        old, new = arrived.instance, wanted.instance
+        change = native_pb2.InstanceChange(
+            mark_kept_ms=_MARK_KEPT_MS,
+            metadata_set=dict(new.metadata.items() - old.metadata.items()),
+        )
+        if new.weight != old.weight:
+            change.weight = new.weight
+        if new.enabled != old.enabled:
+            change.out_of_service = not new.enabled
+            if new.enabled:
+                # An instance that registers as disabled has the status STOPPING.
+                change.status = model_pb2.STATUS_UP
+        await self._update(InstanceRef(arrived.place, old.id), change)
+
+    async def adopt(self, copy: PlacedInstance, *, is_probed: bool) -> bool:
+        """Register a persistent copy's instance as our Nacos port would; the copy stays.
+
+        Return False if it is to be probed, but the nodes may not probe its address.
+        """
+        old = copy.instance
+        metadata = {key: value for key, value in old.metadata.items() if key not in MARKS}
+        own = replace(old, id=instance_id(old.host, old.port), metadata=metadata, enabled=True)
+        message = instance_to_wire(replace(own, revision=0, registered_at_ms=0))
+        message.foreign.protocol = document.PROTOCOL
+        message.foreign.document = b'{"brackets":true}' if copy.ip != old.host else b""
+        if not old.enabled:
+            message.status = model_pb2.STATUS_STOPPING
+        if is_probed:
+            try:
+                await self._register_if_absent(copy.place, document.with_probe(message))
+            except InvalidArgumentError as error:
+                if error.fields.get("field") != "checks":
+                    raise
+            else:
+                return True
+        await self._register_if_absent(copy.place, message)
+        return not is_probed
+
+    async def _register_if_absent(self, place: ServiceKey, message: model_pb2.Instance) -> None:
+        try:
+            await self._registrar.register(place, message, None, native_pb2.Condition(none=True))
+        except RevisionConflictError:
+            # Its own client, or an earlier run, has registered it.
+            return
+
+    def _key(self, copy: SideInstance) -> ServiceKey:
+        return as_placed(copy).place
+
+    def _lease(self, copy: SideInstance) -> LeaseGrant | None:
+        return None if as_placed(copy).lifespan is Lifespan.PERSISTENT else self._grant(copy)
+
+
+def _placed(place: ServiceKey, stored: model_pb2.Instance) -> PlacedInstance:
+    instance = instance_from_wire(stored)
+    is_copy, lifespan = bool(origin_of(instance)), Lifespan.OTHER
+    if not is_copy:
+        healthy, enabled = document.is_healthy(stored), document.is_enabled(stored)
+        instance = replace(instance, status=Status.UP, healthy=healthy, enabled=enabled, checks=())
+    if is_copy or stored.foreign.protocol == document.PROTOCOL:
+        if not document.is_ephemeral(stored):
+            lifespan = Lifespan.PERSISTENT
+        else:
+            is_held = bool(document.extras_of(stored).holder)
+            lifespan = Lifespan.CONNECTION if is_held else Lifespan.HEARTBEATS
+    ip, silence_s = document.ip_of(stored), stored.lease_ms / 1000 or 15.0
+    return PlacedInstance(
+        shown(place), instance, place=place, lifespan=lifespan, ip=ip, silence_s=silence_s
+    )

@@ -1,0 +1,202 @@
+"""Assembles the bridge to a whole Nacos, and runs it until the move is finished."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+from typing import NamedTuple, NoReturn
+
+from ssgovern.bridges.migrate.nacos.instances import WholeBridge
+from ssgovern.bridges.migrate.nacos.items import ItemExchange
+from ssgovern.bridges.migrate.nacos.left_behind import UNSEEN
+from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
+from ssgovern.bridges.migrate.nacos.reader import NacosReader
+from ssgovern.bridges.migrate.nacos.register import MoveRegister
+from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
+from ssgovern.bridges.migrate.nacos.values import LeftBehind
+from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter
+from ssgovern.cli.doctor.bridges import BridgeReport
+from ssgovern.cli.options import Target
+from ssgovern.cli.output import counted
+from ssgovern.errors import SsGovernError
+from ssgovern.protocols.nacos.names import NacosNames
+from ssgovern.runtime.real import RealRuntime
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.cluster_client import ClusterClient
+
+_REPORT_S, _FINISH_S = 5.0, 0.5
+_ITEM_INTERVALS = 2
+_LINES_MAX, _LINE_CHARS_MAX = 10, 400
+_wall_ms = RealRuntime().wall_ms
+
+
+class WholeOptions(NamedTuple):
+    """The options of `ss-govern migrate bridge`. Times are in seconds."""
+
+    name: str = ""
+    skipped: tuple[str, ...] = ()
+    direction: str = "both"
+    dry_run: bool = False
+    interval: float = 1.0
+    ttl: float = 120.0
+    hold: float = 0.0
+
+
+class NacosMove:
+    """The parts of one move from Nacos."""
+
+    def __init__(
+        self,
+        target: Target,
+        client: ClusterClient,
+        server: NacosServer,
+        options: WholeOptions,
+        progress: BridgeProgress,
+    ) -> None:
+        self._options, self._progress, self.is_dry = options, progress, options.dry_run
+        name = options.name or min(each.authority for each in server.http.servers)
+        # Two clusters that bridge to one Nacos need different names, as with `from-nacos`.
+        origins = f"nacos/{name}", "/".join(filter(None, ("ss-govern", options.name)))
+        wanted = NameFilter(skipped=options.skipped)
+        sides = (
+            WholeNacos(NacosReader(server), NacosNames(target.namespace), options.ttl),
+            WholeCluster(client, target.namespace, ttl_s=options.ttl, timeout_s=target.timeout_s),
+        )
+        self.bridge = WholeBridge(
+            sides,
+            origins,
+            wanted,
+            progress,
+            hold_s=options.hold,
+            writes_nacos=options.direction == "both",
+            is_dry=options.dry_run,
+        )
+        self.items = ItemExchange(self.bridge, client, wanted, progress, is_dry=options.dry_run)
+        self.register = MoveRegister(client, origins[0])
+        self._report = BridgeReport(origins[0], _wall_ms())
+        self._in_step_ms = {"instances": 0, "items": 0}
+        self._named: set[LeftBehind] = set()
+
+    async def compare_once(self) -> None:
+        """Compare both sides once. Raises if the instances of a side cannot be read."""
+        await self.bridge.step(must_read=True)
+        await self.items.step()
+        self._name_left_behind()
+        self._note_unseen()
+
+    async def run(self) -> None:
+        """Copy and report until cancelled, or until the move is finished."""
+        try:
+            async with TaskGroup() as tasks:
+                copying = tasks.create_task(self._copy())
+                while not await self._is_finished():
+                    await asyncio.sleep(_FINISH_S)
+                copying.cancel()
+        except ExceptionGroup as group:
+            # Unwrap the error that the first step raises for a wrong URL or wrong credentials.
+            error: Exception = group
+            while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
+                error = error.exceptions[0]
+            if isinstance(error, (*FAILURES, BrokenPipeError)):
+                raise error from None
+            raise
+
+    async def _is_finished(self) -> bool:
+        try:
+            return await self.register.is_finished()
+        except SsGovernError:
+            # Each step reads ss-govern too, and reports the error.
+            return False
+
+    async def _copy(self) -> None:
+        options, bridge = self._options, self.bridge
+        known = (await self.register.reports()).get(self.register.origin)
+        if known is not None:
+            # A restart must not make old copies look new.
+            self._report = known
+            self._in_step_ms = dict.fromkeys(self._in_step_ms, known.in_step_ms)
+        async with TaskGroup() as tasks:
+            for each in bridge.directions:
+                tasks.create_task(bridge.keep_alive(each, options.ttl / 4))
+            # Only a bridge that has run before outlasts an outage at its start, to keep its copies.
+            await bridge.step(must_read=known is None, is_first=True)
+            self._progress.note(bridge.summary())
+            self._note_unseen()
+            tasks.create_task(_paced(self._copy_instances, options.interval))
+            tasks.create_task(_paced(self._copy_items, _ITEM_INTERVALS * options.interval))
+            tasks.create_task(_paced(self._send_report, min(_REPORT_S, 5 * options.interval)))
+
+    async def _copy_instances(self) -> None:
+        began_ms = _wall_ms()
+        await self.bridge.step()
+        if self.bridge.is_current:
+            self._in_step_ms["instances"] = began_ms
+
+    async def _copy_items(self) -> None:
+        began_ms = _wall_ms()
+        if await self.items.step():
+            self._in_step_ms["items"] = began_ms
+        self._name_left_behind()
+
+    def _left_behind(self) -> list[LeftBehind]:
+        return [*self.bridge.nacos.left_behind, *self.items.left_behind]
+
+    def _name_left_behind(self) -> None:
+        left = self._left_behind()
+        for each in left:
+            if each not in self._named:
+                self._progress.note(f"not carried: {each}")
+        self._named = set(left)
+
+    def _note_unseen(self) -> None:
+        self._progress.note(f"Nacos does not list, so the bridge cannot carry: {'; '.join(UNSEEN)}")
+
+    async def _send_report(self) -> None:
+        texts, left = self._progress.by_subject(), self._left_behind()
+        conflicts = [texts.pop(key) for key in self.items.conflicts if key in texts]
+        here, *there = (len(each.mirror.copies) for each in self.bridge.directions)
+        report = replace(
+            self._report,
+            reported_ms=_wall_ms(),
+            in_step_ms=min(self._in_step_ms.values()),
+            copies_here=here,
+            copies_there=sum(there),
+            items=self.items.count,
+            conflict_count=len(conflicts),
+            problem_count=len(texts),
+            left_count=len(left),
+            conflicts=_first_lines(conflicts),
+            problems=_first_lines(reversed(texts.values())),
+            left_behind=_first_lines(left),
+        )
+        try:
+            other = (await self.register.reports()).get(report.origin)
+            # A second bridge that fails must not hide the report of one that works.
+            if other is None or other.in_step_ms <= report.in_step_ms + 2000 * _REPORT_S:
+                await self.register.store(report)
+        except SsGovernError as error:
+            self._progress.problem("report", f"cannot store the bridge's report: {error}")
+        else:
+            self._progress.solved("report")
+
+    def summary(self) -> str:
+        """Describe the result of a single comparison."""
+        changes, problems = self._progress.changes, self._progress.problems
+        return f"{counted(changes, 'change')} to make, {counted(problems, 'problem')}"
+
+
+async def _paced(step: Callable[[], Awaitable[None]], interval_s: float) -> NoReturn:
+    """Start a step in each interval. After a slow step, both sides get a pause nonetheless."""
+    loop = asyncio.get_running_loop()
+    while True:
+        began_s = loop.time()
+        await step()
+        await asyncio.sleep(max(began_s + interval_s - loop.time(), interval_s / 2))
+
+
+def _first_lines(values: Iterable[object]) -> str:
+    first = zip(range(_LINES_MAX), values, strict=False)
+    return "\n".join(" ".join(str(each).split())[:_LINE_CHARS_MAX] for _, each in first)

@@ -1,0 +1,162 @@
+"""Reads and writes Nacos's items, namespaces and services' settings, under our names."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+
+from ssgovern.bridges.migrate.nacos import records
+from ssgovern.bridges.migrate.nacos.agreement import regular
+from ssgovern.bridges.migrate.nacos.left_behind import left_of_items, our_keys
+from ssgovern.bridges.migrate.nacos.reader import item_names, service_names
+from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
+from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind, NacosKey
+from ssgovern.bridges.migrate.sides.side import OldRegistryError
+from ssgovern.errors import LimitExceededError
+from ssgovern.model import ServiceKey
+from ssgovern.protocols.nacos.names import NAMESPACES_GROUP
+from ssgovern.protocols.nacos.service_settings import NO_CHECKER, service_of, settings_item
+
+_ABSENT_MD5 = "0" * 32
+"""With this condition, Nacos creates an item, but changes none that exists."""
+
+
+class TheirItems:
+    """The items of a Nacos. Its services and namespaces are those that `nacos` has last read."""
+
+    def __init__(self, nacos: WholeNacos) -> None:
+        self._nacos, self._reader, self._server = nacos, nacos.reader, nacos.reader.server
+        self._keys: dict[ServiceKey, NacosKey] = {}
+        self.left_behind: list[LeftBehind] = []
+
+    async def listing(self, namespaces: Iterable[str]) -> dict[ServiceKey, ItemState]:
+        """Return the items of Nacos's namespaces, and of those that stand for some of ours."""
+        nacos = self._nacos
+        ids = [each.id for each in nacos.namespaces]
+        ids += [nacos.usual_key(ServiceKey(each, "", "")).namespace for each in namespaces]
+        items = await self._reader.items(dict.fromkeys(ids))
+        self._keys, left = our_keys(items, nacos.names, are_items=True)
+        left += left_of_items(items)
+        found = {ours: items[key] for ours, key in self._keys.items()}
+        for namespace in nacos.namespaces:
+            if namespace.is_created:
+                key = ServiceKey(nacos.names.public, NAMESPACES_GROUP, namespace.id)
+                found[key] = records.namespace_record(namespace)
+        for place, service in nacos.services.items():
+            try:
+                if (record := records.settings_record(service.detail)) is not None:
+                    found[settings_item(place)] = record
+            except LimitExceededError as error:
+                remedy = "shorten it in Nacos"
+                left.append(LeftBehind("size", str(service.key), error.message, remedy))
+        self.left_behind = left
+        return found
+
+    def lacks_service(self, key: ServiceKey) -> bool:
+        """Whether an item holds the settings of a service that Nacos does not list."""
+        place = service_of(key)
+        return place is not None and place not in self._nacos.services
+
+    def is_confirmed(self, key: ServiceKey) -> bool:
+        """Whether Nacos acknowledges a write of this item only once it can be read."""
+        return service_of(key) is None
+
+    async def read(self, key: ServiceKey) -> ItemState | None:
+        """Read one item afresh."""
+        if (place := service_of(key)) is not None:
+            detail = await self._reader.detail(self._nacos.their_key(place))
+            return None if detail is None else records.settings_record(detail)
+        if records.is_namespace_record(key, self._nacos.names):
+            listed = await self._reader.namespaces()
+            created = (each for each in listed if each.is_created and each.id == key.service)
+            return next(map(records.namespace_record, created), None)
+        return await self._reader.item(self._their_key(key))
+
+    async def write(self, key: ServiceKey, new: ItemState | None, old: ItemState | None) -> None:
+        """Replace `old`, which has just been read. Nacos checks that only for an item's content."""
+        if (place := service_of(key)) is not None:
+            await self._write_settings(self._nacos.their_key(place), new)
+        elif records.is_namespace_record(key, self._nacos.names):
+            await self._write_namespace(key.service, new, is_new=old is None)
+        else:
+            await self._write_item(self._their_key(key), new, old)
+
+    def _their_key(self, key: ServiceKey) -> NacosKey:
+        return self._keys.get(key) or self._nacos.usual_key(key)
+
+    async def _write_item(
+        self, key: NacosKey, new: ItemState | None, old: ItemState | None
+    ) -> None:
+        is_v3 = await self._server.is_v3()
+        path, names = (
+            "/v3/admin/cs/config" if is_v3 else "/v1/cs/configs",
+            item_names(key, is_v3=is_v3),
+        )
+        if new is not None and regular(new) != regular(old):
+            form = {
+                **({} if old is None else old.extras),
+                "content": new.content.decode(),
+                "type": new.type if new.type != "text" or old is None else old.type,
+                "desc": new.description,
+                "appName": new.app,
+                "configTags" if is_v3 else "config_tags": new.tags,
+                "encryptedDataKey": new.data_key,
+            }
+            condition = {"casMd5": _ABSENT_MD5 if old is None else old.md5}
+            await self._change("POST", path, names, form, condition)
+        grey, old_grey = (None if each is None else each.grey for each in (new, old))
+        if new is not None and grey is not None and grey != old_grey:
+            form = {"content": grey.content.decode(), "type": new.type}
+            form["encryptedDataKey"] = grey.data_key
+            await self._change("POST", path, names, form, {"betaIps": ",".join(grey.addresses)})
+        elif grey is None and old_grey is not None:
+            beta = (f"{path}/beta", names) if is_v3 else (path, names | {"beta": "true"})
+            await self._change("DELETE", *beta)
+        if new is None:
+            await self._change("DELETE", path, names)
+
+    async def _write_settings(self, key: NacosKey, record: ItemState | None) -> None:
+        new, old = records.settings_in(record), await self._reader.detail(key)
+        if old is None or old.selector:
+            raise OldRegistryError("the service is gone, or has a selector that a write would drop")
+        is_v3 = await self._server.is_v3()
+        prefix, names = "/v3/admin/ns" if is_v3 else "/v1/ns", service_names(key, is_v3=is_v3)
+        form = {"protectThreshold": str(new.threshold), "metadata": json.dumps(dict(new.metadata))}
+        form["ephemeral"] = str(not old.is_persistent).lower()
+        await self._change("PUT", f"{prefix}/service", names, form)
+        for cluster in sorted({*new.unprobed} ^ {*old.unprobed}):
+            checker = json.dumps({"type": NO_CHECKER if cluster in new.unprobed else "TCP"})
+            form = {"clusterName": cluster, "checkPort": "80", "useInstancePort4Check": "true"}
+            await self._change("PUT", f"{prefix}/cluster", names, form | {"healthChecker": checker})
+
+    async def _write_namespace(self, id_: str, record: ItemState | None, *, is_new: bool) -> None:
+        is_v3 = await self._server.is_v3()
+        path = "/v3/admin/core/namespace" if is_v3 else "/v1/console/namespaces"
+        if record is None:
+            await self._change("DELETE", path, {"namespaceId": id_})
+            return
+        _, name, description, _ = records.namespace_in(id_, record)
+        if is_v3:
+            form = {"namespaceId": id_, "namespaceName": name}
+        elif is_new:
+            form = {"customNamespaceId": id_, "namespaceName": name}
+        else:
+            form = {"namespace": id_, "namespaceShowName": name}
+        await self._change(
+            "POST" if is_new else "PUT", path, {}, form | {"namespaceDesc": description}
+        )
+
+    async def _change(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str],
+        form: Mapping[str, str] | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> None:
+        answer = self._server.http.checked(
+            await self._server.send(method, path, query, form, headers)
+        )
+        # Some routes answer a bare word, and some report a failure as `false`.
+        if answer.body != b"ok" and self._server.data_of(answer) is False:
+            raise OldRegistryError(f"Nacos did not carry out {answer.request}; see its log")

@@ -1,0 +1,46 @@
+"""`migrate bridge` and `migrate finish` against the real Nacos 2, and Nacos 3 without v1 routes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from real_nacos import RealNacos, real_nacos
+from support import nacos_moves
+from support.nacos_moves import Move
+from support.ports import free_port
+
+_NO_V1 = {"nacos.core.api.compatibility.client.enabled": "false"}
+
+
+@pytest.fixture(scope="module", params=[2, 3])
+def nacos(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RealNacos]:
+    place = tmp_path_factory.mktemp("nacos")
+    with real_nacos(place, request.param, auth=True, settings=_NO_V1) as server:
+        yield server
+
+
+@pytest.fixture
+def move(nacos: RealNacos, tmp_path: Path) -> Iterator[Move]:
+    with ExitStack() as stack:
+        yield Move(tmp_path, stack, nacos.port, is_v3=nacos.major > 2)
+
+
+def test_finish(move: Move) -> None:
+    """This comes first, because `finish` rightly refuses what the other tests leave in Nacos."""
+    nacos_moves.finish_for_good(move)
+
+
+def test_failures_delete_nothing(move: Move) -> None:
+    """Each failure has a clear error."""
+    nacos_moves.survive_failures(move, free_port())
+
+
+@pytest.mark.parametrize("scenario", nacos_moves.SCENARIOS)
+def test_the_bridge(move: Move, scenario: Callable[[Move], None]) -> None:
+    """Each scenario states its own property."""
+    scenario(move)

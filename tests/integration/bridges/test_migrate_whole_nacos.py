@@ -1,0 +1,129 @@
+"""`migrate bridge` and `migrate finish` as processes, beside a stand-in for Nacos."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from support import nacos_moves
+from support.alarm_receivers import receiving
+from support.nacos_moves import GROUP, HOST, Move
+from support.ports import free_port
+from support.small_nacos import SmallNacos, small_nacos
+from support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.long]
+
+
+@pytest.fixture
+def nacos() -> Iterator[SmallNacos]:
+    with small_nacos() as server:
+        yield server
+
+
+@pytest.fixture
+def move(nacos: SmallNacos, tmp_path: Path) -> Iterator[Move]:
+    with ExitStack() as stack:
+        yield Move(tmp_path, stack, nacos.port, is_v3=False)
+
+
+@pytest.mark.parametrize("scenario", nacos_moves.SCENARIOS)
+def test_the_bridge(move: Move, scenario: Callable[[Move], None]) -> None:
+    """Each scenario states its own property."""
+    scenario(move)
+
+
+def test_failures_delete_nothing(move: Move) -> None:
+    """Each failure has a clear error."""
+    nacos_moves.survive_failures(move, free_port())
+
+
+def test_a_nacos_that_returns_empty_deletes_nothing(move: Move, nacos: SmallNacos) -> None:
+    """Copies and items outlast an outage, a restart of the bridge in it, and the loss of data."""
+    names = ["a", "b", "c"]
+    for name in names:
+        move.old.instance("POST", name, 8000 + ord(name))
+        move.old.publish(name, "1")
+
+    def here() -> list[object]:
+        return [(len(move.new.hosts(each)), move.new.content(each)) for each in names]
+
+    with move.bridge():
+        move.until(here, [(1, "1")] * 3)
+        move.until(lambda: "current: 3 instances" in move.run("doctor").stdout, wanted=True)
+        nacos.is_down = True
+        move.says("cannot read Nacos, so its copies stay as they are")
+    with move.bridge():
+        move.until(lambda: move.printed().count("cannot read Nacos"), 2)
+        nacos.items.clear()
+        nacos.hosts.clear()
+        nacos.is_down = False
+        move.until(lambda: move.printed().count("but so are suspiciously many items"), 3)
+        move.old.publish("a", "1")
+        move.old.publish("b", "1")
+        move.says("SHOP/b is equal on both sides again")
+        move.settles()
+        assert here() == [(1, "1")] * 3
+
+
+def test_the_load_does_not_grow_with_the_services(move: Move, nacos: SmallNacos) -> None:
+    """After the first comparison, each one lists a namespace once and reads 20 services."""
+    for number in range(200):
+        move.old.instance("POST", f"s{number}", 8001)
+    with move.bridge():
+        move.says("200 instances of Nacos copied")
+        nacos.requests.clear()
+        move.until(lambda: nacos.requests["GET /v1/ns/catalog/services"] >= 12, wanted=True)
+    # The lists are those of `public` and of the test's own namespace.
+    steps = nacos.requests["GET /v1/ns/catalog/services"] // 2 + 1
+    assert nacos.requests.total() <= 50 * steps, nacos.requests
+
+
+def test_the_direction_in_never_writes_to_nacos(move: Move, nacos: SmallNacos) -> None:
+    """A change here is reported instead."""
+    move.old.publish("a", "1")
+    move.sdk.register("orders", host=HOST, port=8001, group=GROUP)
+    nacos.requests.clear()
+    with move.bridge("--direction", "in"):
+        move.until(lambda: move.new.content("a"), "1")
+        move.new.publish("a", "2")
+        move.says("has changed in ss-govern, but --direction in writes nothing to Nacos")
+    assert [each for each in nacos.requests if each[:3] != "GET"] == ["POST /v1/auth/login"]
+
+
+def test_finish_can_be_forced_without_nacos(move: Move, nacos: SmallNacos) -> None:
+    """The persistent copy becomes our own, and the other copy goes."""
+    move.old.instance("POST", "db", move.node.port, ephemeral=False)
+    move.old.instance("POST", "orders", 8001)
+    with move.bridge() as bridge:
+        move.until(lambda: len(move.new.hosts("db") + move.new.hosts("orders")), 2)
+        nacos.is_down = True
+        assert move.run("migrate", "finish", move.url).returncode == 3
+        done = move.run("migrate", "finish", move.url, "--force")
+        assert (done.returncode, bridge.wait()) == (0, 0), done
+    move.until(lambda: move.new.ports("db") + move.new.ports("orders"), [(move.node.port, False)])
+
+
+def test_a_notice_tells_of_a_conflict_and_of_a_killed_bridge(
+    nacos: SmallNacos, tmp_path: Path
+) -> None:
+    """The cluster sends both by itself, without a collector."""
+    with ExitStack() as stack:
+        hook, file = stack.enter_context(receiving()), tmp_path / "receivers.toml"
+        file.write_text(
+            f'[ops]\ntype = "webhook"\nurl = "http://{hook.address}"\nnotices = ["cluster"]\n'
+        )
+        options = ("--telemetry-receivers-file", str(file), "--telemetry-notice-after-s", "2")
+        move = Move(tmp_path, stack, nacos.port, *options, is_v3=False)
+
+        def until_heard(words: str) -> None:
+            texts = lambda: str([post.document["text"] for post in hook.posts])  # noqa: E731
+            wait_until(lambda: words in texts(), texts, seconds=120)
+
+        move.old.publish("a", "theirs")
+        move.new.publish("a", "ours")
+        with move.bridge():
+            until_heard("SHOP/a has changed on both sides")
+        until_heard("WARNING: the bridge to Nacos has stopped")

@@ -1,0 +1,246 @@
+"""`Moves` and two mirrors between models of Nacos and of ss-govern, in virtual time."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+
+import pytest
+
+from ssgovern.bridges.migrate.mirror import Mirror, PutCopy, RemoveCopy
+from ssgovern.bridges.migrate.nacos.moves import HandOver, Lifespan, Moves, PlacedInstance
+from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
+from ssgovern.bridges.migrate.nacos.their_side import WholeNacos, as_placed
+from ssgovern.model import Instance, ServiceKey
+
+CONNECTION, HEARTBEATS = Lifespan.CONNECTION, Lifespan.HEARTBEATS
+HOLD_S, TICK_S = 45.0, 0.25
+
+
+@dataclass
+class Entry:
+    listed: PlacedInstance
+    beat_s: float = math.inf
+    """The last heartbeat; infinite if the entry needs none."""
+    ends_s: float = math.inf
+
+
+@dataclass
+class Client:
+    port: int
+    lifespan: Lifespan
+    delay_s: float
+    """The time from a cut to its next registration or heartbeat."""
+    next_s: float = 0.0
+
+    def listed(self, *, in_nacos: bool) -> PlacedInstance:
+        name = f"s{self.port}"
+        return PlacedInstance(
+            name,
+            Instance(f"h:{self.port}", "h", self.port),
+            place=ServiceKey("default", "default", name),
+            lifespan=CONNECTION if in_nacos else self.lifespan,
+            ip="h",
+        )
+
+
+class World:
+    """Nacos keeps one HTTP registration for each address, whoever has written it."""
+
+    def __init__(self, *kinds: tuple[Lifespan, float]) -> None:
+        self.now_s, self.is_at_nacos = 0.0, True
+        self.clients = [Client(port, *kind) for port, kind in enumerate(kinds, 8000)]
+        self.nacos: dict[tuple[int, str], Entry] = {}
+        self.ours: dict[tuple[int, str], Entry] = {}
+        self.missed: dict[str, set[int]] = {"nacos": set(), "ours": set()}
+        self.restart_bridge()
+        self.run(10)
+        for each in self.missed.values():
+            each.clear()
+
+    def restart_bridge(self) -> None:
+        self.moves, self.is_new = Moves(HOLD_S), True
+        self.inward = Mirror("nacos/n", WholeCluster.traits, HOLD_S)
+        self.outward = Mirror("ss-govern", WholeNacos.traits, HOLD_S)
+
+    def switch(self) -> None:
+        for each in self.clients:
+            each.next_s = self.now_s + each.delay_s
+            if each.lifespan is CONNECTION and self.is_at_nacos:
+                self.nacos.pop((each.port, "grpc"), None)
+            elif each.lifespan is CONNECTION:
+                self.ours[each.port, "own"].ends_s = self.now_s + 5
+        self.is_at_nacos = not self.is_at_nacos
+
+    def stop(self, client: Client) -> None:
+        self.clients.remove(client)
+        slot = (
+            "own" if not self.is_at_nacos else "grpc" if client.lifespan is CONNECTION else "http"
+        )
+        del (self.nacos if self.is_at_nacos else self.ours)[client.port, slot]
+
+    def serving(self, side: str) -> list[int]:
+        entries = self.nacos if side == "nacos" else self.ours
+        return sorted(it.instance.port for it in self._listed(entries) if it.instance.available)
+
+    def originals(self, side: str) -> list[int]:
+        entries = self.nacos if side == "nacos" else self.ours
+        return sorted(it.instance.port for it in self._listed(entries) if not it.origin)
+
+    def run(self, seconds: float) -> None:
+        for _ in range(round(seconds / TICK_S)):
+            self.now_s += TICK_S
+            for each in self.clients:
+                if self.now_s >= each.next_s:
+                    self._report(each)
+            for entries in (self.nacos, self.ours):
+                for key, entry in list(entries.items()):
+                    if self.now_s >= min(entry.ends_s, entry.beat_s + 30):
+                        del entries[key]
+            if self.now_s % 1 == 0:
+                self._step()
+            for side, missed in self.missed.items():
+                missed |= {each.port for each in self.clients} - {*self.serving(side)}
+
+    def _report(self, client: Client) -> None:
+        beats, listed = client.lifespan is HEARTBEATS, client.listed(in_nacos=self.is_at_nacos)
+        client.next_s = self.now_s + 5 if beats else math.inf
+        slot = "own" if not self.is_at_nacos else "http" if beats else "grpc"
+        entries = self.nacos if self.is_at_nacos else self.ours
+        if not beats:
+            entries[client.port, slot] = Entry(listed)
+        elif not (entry := entries.setdefault((client.port, slot), Entry(listed))).listed.origin:
+            entry.beat_s = self.now_s
+
+    def _listed(self, entries: dict[tuple[int, str], Entry]) -> list[PlacedInstance]:
+        return [
+            replace(it.listed, instance=replace(it.listed.instance, healthy=False))
+            if self.now_s >= it.beat_s + 15
+            else it.listed
+            for it in entries.values()
+        ]
+
+    def _step(self) -> None:
+        lists, now_s = (self._listed(self.nacos), self._listed(self.ours)), self.now_s
+        for mirror, listed in zip((self.outward, self.inward), lists, strict=True):
+            if self.is_new:
+                mirror.plan(None, listed, now_s)
+        self.is_new = False
+        nacos, ours = self.moves.on_listed(*lists, now_s)
+        while self.moves.pending:
+            _, write = self.moves.pending.popitem()
+            assert isinstance(write, HandOver)
+            instance = write.original.instance
+            plain = replace(write.original, instance=replace(instance, healthy=True))
+            beat_s = now_s if instance.healthy else now_s - 15
+            self.nacos[instance.port, "http"] = Entry(replace(plain, lifespan=CONNECTION), beat_s)
+            self.outward.on_applied(RemoveCopy(write.original, has_moved=True), now_s)
+        for mirror, source, target, entries, slot in (
+            (self.inward, nacos, ours, self.ours, "copy"),
+            (self.outward, ours, nacos, self.nacos, "http"),
+        ):
+            for change in mirror.plan(source.source, target.target, now_s):
+                key = change.copy.instance.port, slot
+                if isinstance(change, PutCopy):
+                    entries[key] = Entry(as_placed(change.copy))
+                elif key in entries and entries[key].listed.origin:
+                    del entries[key]
+                mirror.on_applied(change, now_s)
+
+
+def mixed_fleet() -> World:
+    """Java's clients 2 and 1.4 at all their phases, and one slow client of Python's."""
+    java = [(CONNECTION, each / 4) for each in range(1, 13)]
+    return World(*java, *[(HEARTBEATS, float(each)) for each in range(1, 6)], (CONNECTION, 30.0))
+
+
+@pytest.mark.parametrize("pause_s", [35, 50, 90])
+def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
+    """Nacos loses only instances whose connection is cut, and each side ends with one of each."""
+    world = mixed_fleet()
+    ports = [each.port for each in world.clients]
+    for _ in range(4):
+        world.missed["nacos"].clear()
+        world.switch()
+        world.run(pause_s)
+        cut = {each.port for each in world.clients if each.lifespan is CONNECTION}
+        assert world.missed["nacos"] <= (set() if world.is_at_nacos else cut)
+        assert not world.missed["ours"]
+        assert world.originals("nacos" if world.is_at_nacos else "ours") == ports
+    world.run(HOLD_S)
+    assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
+
+
+def test_clients_with_heartbeats_alone_stay_in_nacos_when_they_go_back() -> None:
+    """They never register there again, so their copies must become their own registrations."""
+    world = World(*[(HEARTBEATS, float(each)) for each in range(1, 6)])
+    for _ in range(2):
+        world.switch()
+        world.run(60)
+    assert world.originals("nacos") == world.serving("ours") == [*range(8000, 8005)]
+    assert len(world.missed["nacos"]) <= 2
+
+
+@pytest.mark.parametrize("switches", [0, 1, 2])
+@pytest.mark.parametrize("number", [0, 12])
+def test_a_stop_outside_a_switch_shows_within_5_s(switches: int, number: int) -> None:
+    """Its copy is removed on the other side, and does not come back."""
+    world = mixed_fleet()
+    for _ in range(switches):
+        world.switch()
+        world.run(60)
+    world.stop(client := world.clients[number])
+    world.run(4)
+    for _ in range(60):
+        assert client.port not in world.serving("nacos") + world.serving("ours")
+        world.run(1)
+
+
+@pytest.mark.parametrize("switches", [0, 1])
+@pytest.mark.parametrize("number", [0, 12])
+def test_a_crash_in_a_switch_leaves_nothing_behind(switches: int, number: int) -> None:
+    """No copy keeps another one alive."""
+    world = mixed_fleet()
+    for _ in range(switches):
+        world.switch()
+        world.run(60)
+    world.switch()
+    client = world.clients.pop(number)
+    world.run(HOLD_S + 10)
+    assert client.port not in [port for port, _ in (*world.nacos, *world.ours)]
+
+
+def test_a_crash_of_a_client_with_heartbeats_is_not_taken_for_a_move() -> None:
+    """Once it is unhealthy here, neither side serves it again."""
+    world = mixed_fleet()
+    world.switch()
+    world.run(60)
+    client = world.clients.pop(12)
+    world.run(16)
+    for _ in range(60):
+        assert client.port not in world.serving("nacos") + world.serving("ours")
+        world.run(1)
+
+
+def test_clients_that_stay_while_others_go_back_get_their_copies_again() -> None:
+    """A stand-in and a handed-over copy end by themselves."""
+    world = mixed_fleet()
+    world.switch()
+    world.run(60)
+    for each in world.clients[:3]:
+        world.nacos[each.port, "grpc"] = Entry(each.listed(in_nacos=True))
+        world.ours[each.port, "own"].ends_s = world.now_s + 5
+    world.run(2 * HOLD_S + 5)
+    ports = [each.port for each in world.clients]
+    assert (world.originals("nacos"), world.originals("ours")) == (ports[:3], ports[3:])
+    assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
+    assert not world.missed["ours"]
+
+
+def test_a_bridge_that_starts_in_a_switch_keeps_the_copies() -> None:
+    """It cannot know since when their originals are gone."""
+    world = mixed_fleet()
+    world.switch()
+    world.restart_bridge()
+    world.run(60)
+    assert not world.missed["ours"]
