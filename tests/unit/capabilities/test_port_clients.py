@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import httpx
 import pytest
+from kazoo.client import KazooClient
+from support import seata_clients
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from support.nacos_clients import JAVA, connected, nacos_port, with_nacos
 from support.ports import free_port
@@ -141,3 +144,21 @@ def test_the_weakest_come_first() -> None:
         ("b", "no_tls"),
         ("a",),
     ]
+
+
+def test_zookeepers_and_seatas_connections_are_listed(tmp_path: Path) -> None:
+    """Seata's clients name their application, and ZooKeeper's name nothing."""
+
+    async def body(served: Served) -> None:
+        kazoo = KazooClient(f"127.0.0.1:{served.ports['zookeeper']}", timeout=30)
+        await asyncio.to_thread(kazoo.start, 60)
+        try:
+            await asyncio.to_thread(kazoo.exists, "/dubbo")
+            async with seata_clients.connected(served.ports["seata"]):
+                found = [each[:3] for each in await groups_of(served)]
+                assert found == [("seata", "shop", "2.6.0"), ("zookeeper", "", "")]
+        finally:
+            await asyncio.to_thread(kazoo.stop)
+            kazoo.close()
+
+    with_protocols(tmp_path, "zookeeper seata", body)

@@ -17,6 +17,7 @@ from support.ports import free_port
 from ssgovern.bridges.migrate.users.grants import OF_ADMIN
 from ssgovern.bridges.migrate.users.plan import plan_import
 from ssgovern.bridges.migrate.users.tokens import stop_issuing, store_key
+from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.protocols.nacos.old_tokens import TokenKey
@@ -235,3 +236,21 @@ def test_a_port_for_a_nacos_without_logins_ignores_the_logins_that_clients_send(
         assert await _status(served, "ssg_00_00") == 403
 
     with_nacos(tmp_path, body, {**SETTINGS, "nacos.anonymous_roles": "from-nacos-anonymous"})
+
+
+def test_the_list_of_clients_names_weak_passwords(tmp_path: Path) -> None:
+    """A token of the old server shows no password, until its user logs in here."""
+
+    async def body(served: Served) -> None:
+        async def weaknesses() -> dict[str, tuple[str, ...]]:
+            groups = (await list_clients(served.node.cluster_client, 30.0)).groups
+            return {each.user: each.weaknesses for each in groups}
+
+        await _status(served, old_token("nacos"))
+        assert await weaknesses() == dict.fromkeys(PASSWORDS, ("unknown_password", "no_tls"))
+        for user, password in PASSWORDS.items():
+            form = {"username": user, "password": password}
+            await served.http["nacos"].post("/nacos/v1/auth/login", data=form)
+        assert await weaknesses() == {"nacos": ("weak_password", "no_tls"), "shop": ("no_tls",)}
+
+    _with_users(tmp_path, body)
