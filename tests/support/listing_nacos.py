@@ -17,7 +17,7 @@ from support.planted import NacosData
 
 
 class ListingNacos(ThreadingHTTPServer):
-    """Its instances have the server's own port, so that probes succeed."""
+    """Its instances have the server's own port."""
 
     request_queue_size, daemon_threads = 64, False
 

@@ -83,12 +83,16 @@ PLANTED = {
 
 
 def fill(http: httpx.Client, data: NacosData, port: int) -> None:
-    """Write a side through v1. `port` must accept connections, because instances are probed."""
+    """Write a side through v1. Probes are off, so that a busy machine changes no health."""
     for name in data.namespaces:
         form = {"customNamespaceId": name, "namespaceName": name}
         http.post("/v1/console/namespaces", data=form).raise_for_status()
     for name, form in data.instances.items():
         form = form | {"serviceName": name, "port": str(port), "ephemeral": "false"}
+        http.post("/v1/ns/service", data={"serviceName": name}).raise_for_status()
+        checker = {"healthChecker": '{"type":"NONE"}', "useInstancePort4Check": "true"}
+        checker |= {"serviceName": name, "clusterName": form["clusterName"], "checkPort": "80"}
+        http.put("/v1/ns/cluster", data=checker).raise_for_status()
         http.post("/v1/ns/instance", data=form).raise_for_status()
     for name, form in data.services.items():
         http.put("/v1/ns/service", data=form | {"serviceName": name}).raise_for_status()
