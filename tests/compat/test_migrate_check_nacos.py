@@ -80,7 +80,7 @@ def as_admin(nacos: RealNacos, password: str = ADMIN_PASSWORD) -> str:
 
 
 def test_every_planted_difference_is_found(
-    nacos: RealNacos, ours: tuple[NodeProcess, httpx.Client], web_port: int
+    nacos: RealNacos, ours: tuple[NodeProcess, httpx.Client], web_port: int, measured: list[str]
 ) -> None:
     """So are the well-known key, the user that is not imported, and an unserved route."""
     node, http = ours
@@ -102,6 +102,8 @@ def test_every_planted_difference_is_found(
         ("route", "switches"),
     }
     assert (code, report["old_clients"]) == (1, [])
+    logs = str(nacos.home / "logs")
+    measured.append(run_forked("migrate", "check", as_admin(nacos), "--access-log", logs).stdout)
     wrong = run_forked("migrate", "check", as_admin(nacos, "wrong"))
     assert (wrong.returncode, "rejected the user name" in wrong.stderr) == (1, True)
 

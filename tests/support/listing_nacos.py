@@ -26,8 +26,8 @@ class ListingNacos(ThreadingHTTPServer):
         self.data = data
         self.url = f"http://127.0.0.1:{self.server_port}/nacos"
         self.fixed: dict[str, Any] = {
-            "/v2/core/cluster/node/list": [{"address": "a:8848", "state": "UP"}],
-            "/v2/core/cluster/node/self": {"address": "a:8848"},
+            "/v1/core/cluster/nodes": [{"address": "a:8848", "state": "UP"}],
+            "/v1/core/cluster/self": {"address": "a:8848"},
             "/v2/core/loader/current": {},
             "/v2/ns/client/list": [],
             "/v1/cs/configs/listener": {"lisentersGroupkeyStatus": {}},

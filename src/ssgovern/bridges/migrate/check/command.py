@@ -171,8 +171,8 @@ async def _of_nacos(
         report.observations += log.observations()
     if cluster is not None and our_port is None:
         report.add("unseen", "our-port", "our Nacos port", "it was not asked", "give --our-url")
-    problem = "gRPC's fuzzy watch, locks and AI registries, and logins by access key"
-    report.add("unseen", "features", "Nacos shows no use of what we lack", problem, "")
+    problem = "Nacos does not show who uses fuzzy watch, locks, AI registries or access keys"
+    report.add("unseen", "features", "features that we lack", problem, "ask your teams")
     return report
 
 

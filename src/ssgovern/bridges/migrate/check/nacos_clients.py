@@ -14,10 +14,16 @@ from ssgovern.bridges.migrate.check.report import CheckReport, SideClient
 from ssgovern.bridges.migrate.nacos.reader import item_names
 from ssgovern.bridges.migrate.nacos.server import NacosServer
 from ssgovern.bridges.migrate.nacos.values import NacosKey, NacosService
-from ssgovern.bridges.migrate.sides.shapes import object_in, objects_in, text_in
+from ssgovern.bridges.migrate.sides.shapes import object_in, objects_in, pairs_in, text_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
 from ssgovern.model.copies import origin_of
 from ssgovern.protocols.nacos.names import application_of
+
+_ROUTES = "/v1/core/cluster/nodes", "/v1/core/cluster/self", "/v2/core/loader/current"
+_ROUTES_V3 = tuple(
+    f"/v3/admin/core/{each}"
+    for each in ("cluster/node/list", "cluster/node/self", "loader/current")
+)
 
 
 class ClientSurvey:
@@ -63,14 +69,18 @@ class ClientSurvey:
         self._found.append(SideClient(name, text_in(version), None, (text_in(address),)))
 
     async def _connections(self) -> None:
-        core = "/v3/admin/core" if self._is_v3 else "/v2/core"
-        members = objects_in(await self._server.get(f"{core}/cluster/node/list"), "members")
+        of_all, of_self, of_connections = _ROUTES_V3 if self._is_v3 else _ROUTES
+        members = objects_in(await self._server.get(of_all), "members")
+        versions = [pairs_in(each.get("extendInfo")).get("version", "") for each in members]
+        if versions and all(each.startswith("1.") for each in versions):
+            # Nacos 1 has no gRPC.
+            return
         missing = {text_in(each.get("address")) for each in members if each.get("state") != "DOWN"}
         connections: dict[str, dict[str, Any]] = {}
         for each in self._server.http.servers:
             one = NacosServer(self._server.http.only(each), self._credentials)
-            itself = object_in(await one.get(f"{core}/cluster/node/self"), "member")
-            listed = object_in(await one.get(f"{core}/loader/current"), "connections")
+            itself = object_in(await one.get(of_self), "member")
+            listed = object_in(await one.get(of_connections), "connections")
             missing.discard(text_in(itself.get("address")))
             for id_, connection in listed.items():
                 meta = object_in(object_in(connection, "connection").get("metaInfo"), "connection")
@@ -109,11 +119,17 @@ class ClientSurvey:
         path = f"/{'v3/admin' if self._is_v3 else 'v2'}/ns/client/{what}/list"
         answer = await self._server.send("GET", path, {"clientId": id_})
         # A connection becomes a client only with its first request, and may have closed since.
-        is_gone = answer.status == 404 and b"not exist" in answer.body
-        return [] if is_gone else objects_in(self._server.data_of(answer), "services")
+        # Before Nacos 2.2 the route is missing, which only costs the client its name.
+        return [] if answer.status == 404 else objects_in(self._server.data_of(answer), "services")
 
     async def _subscribers(self, services: Sequence[NacosService]) -> None:
-        ids = await self._server.get(f"/{'v3/admin' if self._is_v3 else 'v2'}/ns/client/list")
+        path = f"/{'v3/admin' if self._is_v3 else 'v2'}/ns/client/list"
+        answer = await self._server.send("GET", path)
+        if answer.status == 404:
+            problem, remedy = "Nacos lists them only from 2.2 on", "look at its access log"
+            self._report.add("unseen", "subscribers", "HTTP subscribers", problem, remedy)
+            return
+        ids = self._server.data_of(answer)
         hosts = {f"{ip}:{one.port}#true" for each in services for one, ip in each.hosts}
         polling = [it for it in map(text_in, ids or ()) if it.endswith("#true") and it not in hosts]
         for rows in await for_each(polling, lambda it: self._of_client("subscribe", it)):

@@ -200,7 +200,10 @@ async def answer_differences(
         read = hosts if kind == "list" else content
         expected = await read(old, key)
         try:
-            if await read(ours, key) == expected:
+            found = await read(ours, key)
+            # Nacos sends a secret encrypted, so only its presence can be compared.
+            is_secret = kind == "item" and nacos.items[key].is_secret
+            if found == expected or (is_secret and found is not None):
                 return None
             problem = f"our Nacos port answers with another {kind}"
         except OldRegistryError as error:

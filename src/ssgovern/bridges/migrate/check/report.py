@@ -22,6 +22,8 @@ _HEADINGS: dict[Level, str] = {
     "unseen": "Not seen",
 }
 _FAILING: tuple[Level, ...] = ("blocker", "difference", "unchecked")
+_UNLIKE = {"route": 4, "import": 2}
+"""The codes whose cases have different remedies, and how many of them get a line of their own."""
 _KINDS_SHOWN, _CLIENTS_SHOWN, _SUBJECT_CHARS = 12, 4, 100
 
 
@@ -105,7 +107,11 @@ def by_kind(observations: Iterable[Observation]) -> list[str]:
     for each in observations:
         kinds[each.code].append(each)
     sentences = []
-    for first, *others in kinds.values():
+    runs = []
+    for code, found in kinds.items():
+        alone = min(_UNLIKE.get(code, 0), len(found) - 1)
+        runs += [*([each] for each in found[:alone]), found[alone:]]
+    for first, *others in runs:
         more = f" (and {len(others):,} more)" if others else ""
         subject = f"{first.subject:.{_SUBJECT_CHARS}}{more}"
         sentences.append("; ".join(filter(None, (f"{subject}: {first.problem}", first.remedy))))
