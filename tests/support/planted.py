@@ -125,8 +125,8 @@ def found_in(report: dict[str, Any], *levels: str) -> set[tuple[str, str]]:
 
 def compare_other(old: OldUser, node: NodeProcess, folder: Path) -> None:
     """Eureka or Consul differs before a bridge has run, agrees after it, and differs again."""
-    bridge = BridgeRuns(old, node, "compared", folder)
-    arguments = "--from", old.kind, str(old.http.base_url), "-s", node.address, "-n", "compared"
+    bridge = BridgeRuns(old, node, namespace := f"compared-{old.kind}", folder)
+    arguments = "--from", old.kind, str(old.http.base_url), "-s", node.address, "-n", namespace
     has_keys = isinstance(old, ConsulUser)
 
     def until_found(wanted: set[tuple[str, str]]) -> None:
@@ -136,7 +136,7 @@ def compare_other(old: OldUser, node: NodeProcess, folder: Path) -> None:
     old.register("theirs", 8201)
     if isinstance(old, ConsulUser):
         old.publish("key", "hunter2")
-    with ssgovern.blocking.connect(node.address, namespace="compared") as registry:
+    with ssgovern.blocking.connect(node.address, namespace=namespace) as registry:
         metadata = {"a key": "that neither registry allows"}
         with registry.register(
             "Mine", host=HOST, port=8202, weight=250, zone="z", metadata=metadata
