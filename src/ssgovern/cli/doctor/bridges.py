@@ -86,7 +86,7 @@ class BridgeReport:
 
 
 async def bridge_reports(registry: Registry) -> list[BridgeReport]:
-    """Return the reports of the moves that are not finished. The client needs the right `admin`."""
+    """Return the reports of the moves that are not finished."""
     system = registry._scoped(REPORTS.namespace, None)
     listed = await system.get(REPORTS.service, group=REPORTS.group)
     return [BridgeReport.from_instance(each) for each in listed]

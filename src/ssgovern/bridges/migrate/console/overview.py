@@ -19,7 +19,7 @@ def add(site: Site) -> None:
 
 async def _panel(site: Site, call: ConsoleCall) -> OverviewPart:
     is_used = REPORTS.namespace in site.summary.linked_namespaces()
-    if not (is_used and site.allows(call, "read", REPORTS)):
+    if not is_used or (site.access is not None and not site.access.is_admin(call.who)):
         return OverviewPart()
 
     async def ask() -> list[BridgeReport]:

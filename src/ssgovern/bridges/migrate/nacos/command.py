@@ -156,7 +156,7 @@ async def _run(
     move = NacosMove(target, client, server, options, progress)
     try:
         try:
-            await move.register.reports()
+            await move.register.is_finished()
         except PermissionDeniedError:
             raise PermissionDeniedError("this command needs a token with the role admin") from None
         return await work(_Opened(move, client, server, credentials, progress))

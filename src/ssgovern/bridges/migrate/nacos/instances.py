@@ -97,8 +97,8 @@ class WholeBridge(Bridge):
         is_switching = self._moves.is_switching(now_s)
         if is_switching and not self._was_switching:
             self._progress.note(
-                "instances are changing sides; the copies of those that vanish now stay for the"
-                " time of --hold"
+                "instances are changing sides, or many have vanished; the copies of those that"
+                " vanish now stay for the time of --hold"
             )
         self._was_switching = is_switching
 

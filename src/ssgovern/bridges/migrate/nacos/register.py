@@ -6,22 +6,26 @@ bridges. So no bridge starts unnoticed while a move is being finished.
 
 from __future__ import annotations
 
+import hashlib
+
 from ssgovern.cli.doctor.bridges import REPORTS, BridgeReport, bridge_reports
-from ssgovern.model import Instance
+from ssgovern.errors import NotFoundError
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_to_wire
 
 _RUNNING = REPORTS._replace(service="ssg-running-bridges")
-_FINISHED = REPORTS._replace(service="ssg-finished-bridges")
 
 
 class MoveRegister:
-    """Instances in `ssg-system`, so the client needs the right `admin`."""
+    """Kept in `ssg-system`, so the client needs the right `admin`."""
 
     def __init__(self, client: ClusterClient, origin: str) -> None:
         self._client, self._registrar, self.origin = client, Registrar(client), origin
+        self._end = f"ssg-bridges/finished-{hashlib.sha256(origin.encode()).hexdigest()[:12]}"
+        """An item and not an instance, because only admins can write the items there."""
 
     async def reports(self) -> dict[str, BridgeReport]:
         """Return the reports of all moves that are not finished, by origin."""
@@ -49,18 +53,20 @@ class MoveRegister:
 
     async def count_running(self) -> int:
         """Return the number of this move's bridges that have a session."""
-        listed = await self._instances(_RUNNING.service)
+        registry = await self._client.registry(_RUNNING.namespace)
+        listed = await registry.get(_RUNNING.service, group=_RUNNING.group)
         return sum(each.metadata.get("origin") == self.origin for each in listed)
 
     async def is_finished(self) -> bool:
         """Whether the point of no return has passed."""
-        return any(each.id == self.origin for each in await self._instances(_FINISHED.service))
+        items = (await self._client.registry(SYSTEM_NAMESPACE)).configuration
+        try:
+            await items.get(self._end)
+        except NotFoundError:
+            return False
+        return True
 
     async def note_finished(self) -> None:
         """Pass the point of no return. Running bridges stop within a second."""
-        mark = Instance(self.origin, "bridge.invalid", 1, ephemeral=False)
-        await self._registrar.register(_FINISHED, instance_to_wire(mark), None)
-
-    async def _instances(self, service: str) -> list[Instance]:
-        registry = await self._client.registry(REPORTS.namespace)
-        return list(await registry.get(service, group=REPORTS.group))
+        items = (await self._client.registry(SYSTEM_NAMESPACE)).configuration
+        await items.publish(self._end, self.origin, type="text")
