@@ -18,7 +18,16 @@ import pytest
 
 import ssgovern
 import ssgovern.blocking
+from ssgovern.bridges.migrate.nacos.reader import NacosReader
+from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.their_items import TheirItems
+from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
+from ssgovern.bridges.migrate.nacos.values import ItemState
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.bridges.migrate.sides.side import OldRegistryError
 from ssgovern.errors import NotFoundError
+from ssgovern.model import ServiceKey
+from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from support.forked import ForkedCommand, run_forked
 from support.migrating import wait_serving
@@ -69,7 +78,9 @@ class NacosUser:
     def hosts(self, service: str) -> list[dict[str, Any]]:
         """Return the instances that a caller gets."""
         if self.is_v3:
-            answer = self.http.get("/v3/client/ns/instance/list", params=self._service(service))
+            # Without the parameter, this route lists only the cluster DEFAULT.
+            fields = self._service(service) | {"clusterName": "DEFAULT,z1"}
+            answer = self.http.get("/v3/client/ns/instance/list", params=fields)
             return list(answer.json()["data"])
         answer = self.http.get("/v1/ns/instance/list", params=self._service(service))
         return list(answer.json()["hosts"])
@@ -156,6 +167,7 @@ class Move:
         others = sorted(filter(None, self.old.namespace_names().keys() - {"public"}))
         self._skipping = [word for each in others for word in ("--skip", f"{each}/*")]
         self.old.create_namespace(self.namespace, "Shop")
+        self.log.touch()
 
     def run(self, *words: str, **env: str) -> subprocess.CompletedProcess[str]:
         return run_forked(*words, env=self.env | env)
@@ -216,7 +228,8 @@ def carry_everything(move: Move) -> None:
     old.set_threshold("orders", 0.5)
     dry = move.run("migrate", "bridge", move.url, "--dry-run")
     assert f"+ in ss-govern: config {move.namespace}/SHOP/a.yaml" in dry.stdout, dry
-    assert "a.yaml: its attribute use is not carried" in dry.stderr
+    # Nacos 3 no longer shows this attribute.
+    assert old.is_v3 or "a.yaml: its attribute use is not carried" in dry.stderr
     assert (new.hosts("orders"), new.item("a.yaml")) == ([], {})
 
     with move.bridge():
@@ -298,6 +311,27 @@ def keep_every_change(move: Move) -> None:
         move.says("SHOP/both is equal on both sides again")
         new.publish("both", "later")
         move.until(lambda: old.content("both"), "later")
+
+
+def refuse_stale_writes(move: Move) -> None:
+    """A change that Nacos accepts between the bridge's read and its write is not overwritten."""
+
+    async def write_late() -> None:
+        http = OldRegistryHttp("Nacos", parse_servers(move.url, 0, ""), 60, None)
+        reader = NacosReader(NacosServer(http, "nacos:nacos"))
+        items = TheirItems(WholeNacos(reader, NacosNames("default"), 120))
+        key = ServiceKey(move.namespace, GROUP, "raced")
+        try:
+            for content in ("created", "changed"):
+                seen = await items.read(key)
+                move.old.publish("raced", content)
+                with pytest.raises(OldRegistryError, match="Cas publish fail"):
+                    await items.write(key, ItemState(b"ours"), seen)
+                assert move.old.content("raced") == content
+        finally:
+            await http.close()
+
+    asyncio.run(write_late())
 
 
 def guard_secrets_and_approvals(move: Move) -> None:
@@ -391,8 +425,12 @@ def survive_failures(move: Move, unused_port: int) -> None:
         assert "guess" not in done.stderr
         done = move.run(*words, f"{HOST}:{move.our_port}")
         assert (done.returncode, "this is ss-govern, not Nacos" in done.stderr) == (1, True), done
-    for words in (("bridge",), ("finish", "--name", "a")):  # type: ignore[assignment]
-        done = move.run("migrate", *words, f"{HOST}:{unused_port}")
+    for others in (
+        ["bridge"],
+        ["finish", "--name", "a"],
+        ["bridge", "--name", "a", "--remove-copies"],
+    ):
+        done = move.run("migrate", *others, f"{HOST}:{unused_port}")
         assert (done.returncode, "does not answer" in done.stderr) == (3, True), done
     done = move.run("migrate", "bridge", move.url, SS_GOVERN_TOKEN=move.token_with("read"))
     assert "needs a token with the role admin" in done.stderr
@@ -403,7 +441,7 @@ def survive_failures(move: Move, unused_port: int) -> None:
     done = move.run("migrate", "bridge", move.url, "--name", "a", "--remove-copies")
     assert done.returncode == 0, done
     move.until(everything, [[(8001, False)], [], [], [(8002, False)], "1", "1"])
-    assert "Nacos" not in move.run("doctor").stdout.partition("copied from")[2]
+    assert "copied from" not in move.run("doctor").stdout
 
 
 def finish_for_good(move: Move) -> None:
@@ -450,6 +488,7 @@ def finish_for_good(move: Move) -> None:
 SCENARIOS = (
     carry_everything,
     keep_every_change,
+    refuse_stale_writes,
     guard_secrets_and_approvals,
     carry_operators_changes,
 )

@@ -7,8 +7,15 @@ from dataclasses import dataclass, replace
 
 import pytest
 
+from ssgovern.bridges.migrate.copies import copy_of
 from ssgovern.bridges.migrate.mirror import Mirror, PutCopy, RemoveCopy
-from ssgovern.bridges.migrate.nacos.moves import HandOver, Lifespan, Moves, PlacedInstance
+from ssgovern.bridges.migrate.nacos.moves import (
+    CarryChanges,
+    HandOver,
+    Lifespan,
+    Moves,
+    PlacedInstance,
+)
 from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
 from ssgovern.bridges.migrate.nacos.their_side import WholeNacos, as_placed
 from ssgovern.model import Instance, ServiceKey
@@ -244,3 +251,14 @@ def test_a_bridge_that_starts_in_a_switch_keeps_the_copies() -> None:
     world.restart_bridge()
     world.run(60)
     assert not world.missed["ours"]
+
+
+def test_an_instance_that_came_while_no_bridge_ran_stays_disabled() -> None:
+    """Its copy shows what an operator had made of it, and gives it none of its marks."""
+    new = Client(8000, CONNECTION, 0).listed(in_nacos=False)
+    old = replace(new, instance=replace(new.instance, enabled=False, weight=300.0))
+    moves = Moves(HOLD_S)
+    moves.on_listed([], [new, as_placed(copy_of(old, "nacos/n"))], 0.0)
+    assert list(moves.pending.values()) == [
+        CarryChanges(is_to_nacos=False, arrived=new, wanted=old)
+    ]

@@ -159,7 +159,10 @@ class Moves:
     ) -> tuple[MirrorLists, MirrorLists]:
         """Return the edited lists of Nacos and of ss-govern. None is a side that was unreadable."""
         new_there = [] if nacos is None else self._nacos.on_listed(nacos, now_s)
+        is_first = not self._ours.is_known
         new_here = [] if ours is None else self._ours.on_listed(ours, now_s)
+        if is_first:
+            new_here = self._arrived_unseen()
         for each in new_there:
             handed = self._handed.get(each.key)
             # A copy that was handed over as healthy shows up whether or not its client is there.
@@ -172,6 +175,16 @@ class Moves:
             self._release_lingering(side, other, now_s)
         self._follow_way_back(now_s)
         return self._lists_of_nacos(), self._lists_of_ours()
+
+    def _arrived_unseen(self) -> list[PlacedInstance]:
+        """Find the instances that came while no bridge ran: each is still beside its copy."""
+        arrived = []
+        for each in self._ours.listed:
+            new = self._ours.present.get(each.key)
+            if new and each.origin.startswith("nacos/") and each.key not in self._nacos.present:
+                self._nacos.gone[each.key] = _Timed(each, -math.inf)
+                arrived.append(new)
+        return arrived
 
     def _on_arrived(self, new: PlacedInstance, side: _Side, other: _Side, now_s: float) -> None:
         key = new.key
