@@ -14,7 +14,7 @@ import pytest
 from pages import INSTALLED
 from programs import Program
 from real_nacos import ADMIN, ADMIN_PASSWORD, RealNacos, real_nacos
-from support.forked import run_forked
+from support.forked import ForkedCommand, run_forked
 from support.migrating import wait_serving
 from support.nacos_clients import nacos_port
 from support.nacos_tools import controller_registers, terraform_manages
@@ -23,6 +23,7 @@ from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
+import ssgovern.blocking
 from ssgovern.protocols.nacos.http.routes import ROUTES
 
 _WELL_KNOWN = "SecretKey012345678901234567890123456789012345678901234567890123456789"
@@ -106,6 +107,30 @@ def test_every_planted_difference_is_found(
     measured.append(run_forked("migrate", "check", as_admin(nacos), "--access-log", logs).stdout)
     wrong = run_forked("migrate", "check", as_admin(nacos, "wrong"))
     assert (wrong.returncode, "rejected the user name" in wrong.stderr) == (1, True)
+
+
+def test_the_sides_agree_while_a_bridge_runs(
+    nacos: RealNacos, ours: tuple[NodeProcess, httpx.Client]
+) -> None:
+    """The check expects what the bridge writes, in both directions; its copies are no clients."""
+    node, http = ours
+    sides = as_admin(nacos), "-s", node.address
+    with (
+        ssgovern.blocking.connect(node.address, namespace="uncreated") as registry,
+        registry.register("mine", host="10.0.0.1", port=80, zone="cn.a", version="2", weight=50),
+    ):
+        bridge = ForkedCommand(["migrate", "bridge", *sides, "--ttl", "30"])
+        report: dict[str, Any] = {}
+
+        def agree() -> bool:
+            report.update(checked(*sides, "--our-url", str(http.base_url))[1])
+            return found_in(report, "difference", "unchecked") == {("user", "user nacos")}
+
+        try:
+            wait_until(agree, lambda: found_in(report, "difference", "unchecked"), 60)
+            assert "mine" not in str(report["old_clients"])
+        finally:
+            bridge.kill()
 
 
 @pytest.mark.parametrize("nacos", [3], indirect=True)

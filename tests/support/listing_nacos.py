@@ -45,7 +45,9 @@ class ListingNacos(ThreadingHTTPServer):
                 return [self._service(each) for each in data.instances if is_public]
             case "/v1/ns/service":
                 form = data.services.get(name, {"metadata": "{}"})
-                return form | {"metadata": json.loads(form["metadata"])}
+                cluster = data.instances[name]["clusterName"]
+                clusters = [{"name": cluster, "healthChecker": {"type": "NONE"}}]
+                return form | {"metadata": json.loads(form["metadata"]), "clusters": clusters}
             case "/v1/ns/catalog/instances":
                 return {"list": [self._host(name)]}
             case "/v1/ns/instance/list":

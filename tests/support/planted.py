@@ -70,6 +70,7 @@ PLANTED = {
     ("instance-traffic", "traffic"),
     ("instance-zone", "zone"),
     ("instance-metadata", "metadata"),
+    *(("service-health-checker", name) for name in ("lost", "extra", "zone")),
     ("service-threshold", "threshold"),
     ("service-metadata", "notes"),
     ("item-only-old", "lost"),

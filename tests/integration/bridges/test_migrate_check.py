@@ -71,7 +71,7 @@ def obstacles(old: ListingNacos, ours: OurNode) -> str:
 
 
 def test_every_planted_difference_is_found(old: ListingNacos, ours: OurNode) -> None:
-    """Sixteen kinds are found, and nothing else; the port's answers show those that clients see."""
+    """Seventeen kinds are found, and nothing else; the port's answers show what clients see."""
     fill(ours.http, planted_data(), old.server_port)
     code, report = checked(old.url, "-s", ours.process.address)
     assert (code, found_in(report, "difference")) == (1, PLANTED)

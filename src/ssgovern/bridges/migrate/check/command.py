@@ -160,7 +160,7 @@ async def _of_nacos(
     report = run.report
     if cluster is not None:
         await add_our_clients(report, cluster, "nacos", target.timeout_s)
-    await run.read()
+    await run.read(cluster)
     if cluster is not None:
         await run.compare(cluster, SETTLE_S if options.settle is None else options.settle, our_port)
     await run.list_clients(log)

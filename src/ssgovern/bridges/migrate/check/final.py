@@ -31,7 +31,7 @@ async def obstacles_to_finish(
     check = NacosCheck(NacosServer(http, credentials), credentials, names, show_progress)
     cluster = ClusterClient(lambda: connected(target))
     try:
-        await check.read()
+        await check.read(cluster)
         await check.compare(cluster, settle_s)
         await check.list_clients()
     finally:

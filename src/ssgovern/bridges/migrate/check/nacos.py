@@ -47,7 +47,7 @@ class NacosCheck:
     _nacos: WholeNacos = field(init=False)
     _checks_logins: bool = False
 
-    async def read(self) -> None:
+    async def read(self, cluster: ClusterClient | None) -> None:
         """Read Nacos, and name what would be refused, changed or left behind."""
         self.progress("reading Nacos's services and items")
         state = await self.server.http.send("GET", "/v1/console/server/state")
@@ -56,7 +56,7 @@ class NacosCheck:
                 f"{self.server.http.servers[0]} leads to ss-govern; name Nacos's own servers, and"
                 " not a load balancer"
             )
-        nacos = self._nacos = await read_nacos(self.server)
+        nacos = self._nacos = await read_nacos(self.server, cluster, self.names)
         sizes = (
             counted(len(nacos.namespaces), "namespace"),
             counted(len(nacos.services), "service"),
@@ -121,7 +121,7 @@ class NacosCheck:
         """Add the lasting differences between the sides. Call this right after `read`."""
 
         async def compare(nacos: WholeNacos | None = None) -> list[Observation]:
-            nacos = nacos or await read_nacos(self.server)
+            nacos = nacos or await read_nacos(self.server, cluster, self.names)
             old, ours = await nacos_holdings.both_holdings(nacos, cluster, self.names)
             found = list(differences("Nacos", old, ours, nacos_holdings.as_copied))
             if our_port is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -26,6 +27,7 @@ from ssgovern.bridges.migrate.nacos.values import (
 )
 from ssgovern.bridges.migrate.sides.shapes import number_in, object_in, objects_in, pairs_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryDownError, OldRegistryError, for_each
+from ssgovern.cli.doctor.visit import namespaces_of
 from ssgovern.errors import NotFoundError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC, NacosNames
@@ -39,25 +41,32 @@ _NOT_IN_CLUSTER = re.compile(r"[^A-Za-z0-9-]")
 _REFUSED = (
     "it rejects the login to Nacos, or is no Nacos port; run `ss-govern migrate import-users`"
 )
-_NO_SETTINGS = Facts({"threshold": 0.0, "metadata": {}})
+_NO_SETTINGS = Facts({"threshold": 0.0, "metadata": {}, "health checker": ()})
 
 
 class WholeNacos(NamedTuple):
     """Everything that Nacos lists."""
 
+    ids: list[str]
+    """The namespaces that were read: Nacos's, and in a comparison also ours."""
     namespaces: list[NacosNamespace]
     services: list[NacosService]
     items: dict[NacosKey, ItemState]
 
 
-async def read_nacos(server: NacosServer) -> WholeNacos:
-    """Read everything afresh. Raises OldRegistryError."""
+async def read_nacos(
+    server: NacosServer, cluster: ClusterClient | None, names: NacosNames
+) -> WholeNacos:
+    """Read everything afresh. Raises OldRegistryError or SsGovernError."""
     reader = NacosReader(server)
     namespaces = await reader.namespaces()
     ids = [each.id for each in namespaces]
+    if cluster is not None:
+        # Nacos also serves namespaces that it does not list.
+        ids += sorted({*await namespaces_of(await cluster.registry())} - {names.public, *ids})
     # Instances last, because they change most often.
     items = await reader.items(ids)
-    return WholeNacos(namespaces, await reader.services(ids), items)
+    return WholeNacos(ids, namespaces, await reader.services(ids), items)
 
 
 async def both_holdings(
@@ -69,15 +78,17 @@ async def both_holdings(
     for key, theirs in our_keys(services, names)[0].items():
         _, hosts, detail = services[theirs]
         old.instances += [SideInstance(_text(key), it) for it, _ in hosts if it.port]
-        old.others["service", _text(key)] = _of_service(detail.threshold, detail.metadata)
+        old.others["service", _text(key)] = _of_service(
+            detail.threshold, detail.metadata, detail.unprobed
+        )
     for key, theirs in our_keys(nacos.items, names, are_items=True)[0].items():
         old.others["item", _text(key)] = _of_item(nacos.items[theirs])
     created = [each.id for each in nacos.namespaces if each.is_created]
     old.others |= {("namespace", each): Facts({}) for each in created}
     public = await cluster.registry(names.public)
     ids = [each.name for each in await public.configuration.items(group=NAMESPACES_GROUP)]
-    ours.others |= {("namespace", each): Facts({}, "Nacos needs none to serve it") for each in ids}
-    ids += [each.id for each in nacos.namespaces]
+    ours.others |= {("namespace", each): Facts({}) for each in ids}
+    ids += nacos.ids
     valid, _ = our_keys((NacosKey(each, "any", "any") for each in ids), names)
     for key in valid:
         await _read_ours(await cluster.registry(key.namespace), ours)
@@ -152,12 +163,14 @@ def _stored_settings(content: bytes) -> Facts:
     except (ValueError, RecursionError, OldRegistryError):
         # The port also ignores invalid settings.
         return _NO_SETTINGS
-    return _of_service(number_in(values.get("protectThreshold"), 0.0), values.get("metadata"))
+    threshold = number_in(values.get("protectThreshold"), 0.0)
+    return _of_service(threshold, values.get("metadata"), pairs_in(values.get("healthCheckers")))
 
 
-def _of_service(threshold: float, metadata: object) -> Facts:
+def _of_service(threshold: float, metadata: object, unprobed: Iterable[str]) -> Facts:
     # Nacos stores a threshold with single precision.
-    return Facts({"threshold": round(threshold, 5), "metadata": pairs_in(metadata)})
+    values = {"threshold": round(threshold, 5), "metadata": pairs_in(metadata)}
+    return Facts({**values, "health checker": tuple(sorted(unprobed))})
 
 
 def _of_item(item: ItemState) -> Facts:
