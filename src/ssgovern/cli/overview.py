@@ -8,7 +8,7 @@ _HEADINGS = {
     "Start": "server demo status doctor login logout help",
     "Services": "services get watch register run update drain deregister subscribers",
     "Configuration and traffic": "config rules switch rollout gateway consumers proxy transactions",
-    "Observe": "telemetry logs alarms changes events audit sessions",
+    "Observe": "telemetry logs alarms changes events audit sessions clients",
     "Connect": "migrate kubernetes sites",
     "Operate": "cluster access tls backup restore fsck wal bench",
 }
