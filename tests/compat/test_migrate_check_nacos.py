@@ -94,6 +94,9 @@ def test_every_planted_difference_is_found(
     )
     answers = {("answer-list", "lost"), ("answer-list", "traffic")}
     answers |= {("answer-item", "lost"), ("answer-item", "content")}
+    if nacos.major == 3:
+        # Its clients ask for one cluster.
+        answers.add(("answer-list", "zone"))
     assert found_in(report, "difference") == PLANTED | answers | {("user", "user nacos")}
     assert found_in(report, "blocker", "unchecked") - {
         ("route", "admin"),

@@ -30,6 +30,7 @@ from ssgovern.bridges.migrate.sides.side import OldRegistryDownError, OldRegistr
 from ssgovern.cli.doctor.visit import namespaces_of
 from ssgovern.errors import NotFoundError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.model.copies import origin_of
 from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC, NacosNames
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.values import Audience, ConfigItem
@@ -38,6 +39,7 @@ from ssgovern.server.api.cluster_client import ClusterClient
 _SETTINGS = re.compile(r"@(.+)/nacos-service\.json")
 _ADDRESS = re.compile(r"[\d.]+|[\da-fA-F]*:[\da-fA-F.]*:[\da-fA-F:.]*")
 _NOT_IN_CLUSTER = re.compile(r"[^A-Za-z0-9-]")
+_LIST_V3 = "/v3/client/ns/instance/list"
 _REFUSED = (
     "it rejects the login to Nacos, or is no Nacos port; run `ss-govern migrate import-users`"
 )
@@ -153,6 +155,11 @@ async def _read_ours(registry: Registry, into: Holdings) -> None:
     await for_each(listed, read_item)
 
 
+def _is_cluster_kept(instance: Instance) -> bool:
+    """False for a copy whose zone had to be respelled as a cluster of Nacos."""
+    return not origin_of(instance) or instance.metadata.get("zone", instance.zone) == instance.zone
+
+
 def _text(key: ServiceKey) -> str:
     return "/".join(key)
 
@@ -191,11 +198,22 @@ async def answer_differences(
 ) -> list[Observation]:
     """Ask Nacos and our Nacos port for each list and item, on the routes of clients."""
     is_v3 = await old.is_v3()
+    clusters = {
+        each.key: {it.zone or "DEFAULT" for it, _ in each.hosts if _is_cluster_kept(it)}
+        for each in nacos.services
+    }
 
     async def hosts(server: NacosServer, key: NacosKey) -> object:
         query = {"namespaceId": key.namespace, "groupName": key.group, "serviceName": key.name}
-        found = await server.get(f"/{'v3/client' if is_v3 else 'v1'}/ns/instance/list", query)
-        rows = objects_in(found if is_v3 else object_in(found, "hosts").get("hosts"), "hosts")
+        rows = []
+        if is_v3:
+            # Without a cluster's name, Nacos 3 lists only the cluster DEFAULT.
+            for cluster in clusters[key]:
+                of_cluster = query | {"clusterName": cluster}
+                rows += objects_in(await server.get(_LIST_V3, of_cluster), "hosts")
+        else:
+            found = object_in(await server.get("/v1/ns/instance/list", query), "hosts")
+            rows = objects_in(found.get("hosts"), "hosts")
         usable = (it for it in rows if it.get("healthy") and it.get("enabled") and it.get("port"))
         return {(str(it.get("ip")), str(it.get("port"))) for it in usable}
 
