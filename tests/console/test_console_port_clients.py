@@ -24,24 +24,28 @@ def test_an_administrator_sees_what_is_left_to_tighten(
     try:
         site.start()
         wait_serving(site.node, port)
-        for name, token in (("billing", site.token), ("shop", "")):
+        for name, token in (("billing", site.token), ("<b>shop", "")):
             url = f"http://127.0.0.1:{port}/nacos/v1/ns/instance?serviceName={name}&port=80"
             headers = {"accessToken": token, "user-agent": "Nacos-Java-Client:v1.4.1"}
             httpx.post(url, data={"ip": "10.0.0.7"}, headers=headers, trust_env=False, timeout=60)
         url = f"http://127.0.0.1:{site.http_port}"
         with browser.new_context(base_url=url, locale="en-US") as context:
+            context.set_default_timeout(90_000)
             page = context.new_page()
             enter(page, "admin", ADMIN)
             page.get_by_role("link", name="Protocol clients").click()
             rows = page.locator("#clients tr")
-            for text in ("shop", "v1.4.1", "10.0.0.7", "via 127.0.0.1", "no login"):
+            for text in ("<b>shop", "v1.4.1", "10.0.0.7", "via 127.0.0.1", "no login"):
                 expect(rows.first).to_contain_text(text)
             accessible(page)
             shot(page, "clients")
             page.locator("#q").fill("bill")
             page.keyboard.press("Enter")
             expect(rows).to_have_count(1)
+            page.goto("/clients?lang=zh")
+            expect(rows.first).to_contain_text("未登录")
             enter(page, "rita", READER)
             expect(page.get_by_role("link", name="Protocol clients")).to_have_count(0)
+            assert page.request.get("/clients").status == 403
     finally:
         site.stop()

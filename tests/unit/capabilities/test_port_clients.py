@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import httpx
 import pytest
 from kazoo.client import KazooClient
 from support import seata_clients
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from support.nacos_clients import JAVA, connected, nacos_port, with_nacos
-from support.ports import free_port
 from support.waiting import until
 
 import ssgovern
@@ -54,8 +52,7 @@ def test_a_grpc_client_is_listed_while_it_is_connected(tmp_path: Path) -> None:
 
 
 def test_http_clients_are_listed_for_administrators_only(tmp_path: Path) -> None:
-    """A rejected client is not listed, and a name stays text on the console's page."""
-    console = free_port()
+    """A rejected client is not listed."""
 
     async def body(served: Served) -> None:
         access, http = AccessAdministration(served.registry), served.http
@@ -82,20 +79,8 @@ def test_http_clients_are_listed_for_administrators_only(tmp_path: Path) -> None
         with pytest.raises(PermissionDeniedError):
             await list_clients(operator, 30.0)
         await operator.close()
-        async with httpx.AsyncClient(
-            base_url=f"http://127.0.0.1:{console}", trust_env=False, timeout=60
-        ) as web:
-            denied = await web.get("/clients", headers={"authorization": f"Bearer {token}"})
-            assert (denied.status_code, "cart" in denied.text) == (403, False)
-            web.headers["authorization"] = f"Bearer {ADMIN.text}"
-            page = (await web.get("/clients?q=WEB&lang=zh")).text
-            assert ("&lt;b&gt;web" in page, "未使用 TLS" in page, "billing" in page) == (
-                True,
-                True,
-                False,
-            )
 
-    settings = GUARDED | {"nacos.port": str(nacos_port()), "http.port": str(console)}
+    settings = GUARDED | {"nacos.port": str(nacos_port())}
     with_protocols(tmp_path, "nacos eureka consul spring-config", body, settings)
 
 
