@@ -68,6 +68,19 @@ def test_a_nacos_that_returns_empty_deletes_nothing(move: Move, nacos: SmallNaco
         assert here() == [(1, "1")] * 3
 
 
+def test_an_item_that_returns_is_not_deleted_again(move: Move) -> None:
+    """Both sides deleted it while no bridge ran, so the ledger still has its old content."""
+    move.old.publish("a", "1")
+    with move.bridge():
+        move.settles()
+    for side in (move.old, move.new):
+        side.delete("a")
+    with move.bridge():
+        move.settles()
+        move.old.publish("a", "1")
+        move.until(lambda: move.new.content("a"), "1")
+
+
 def test_the_load_does_not_grow_with_the_services(move: Move, nacos: SmallNacos) -> None:
     """After the first comparison, each one lists a namespace once and reads 20 services."""
     for number in range(200):

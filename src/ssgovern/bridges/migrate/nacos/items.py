@@ -72,7 +72,7 @@ class ItemExchange:
         self._namespaces: dict[str, None] = {}
         self._seen: dict[ServiceKey, _Seen] = {}
         self._retry_at_s: dict[ServiceKey, float] = {}
-        self._outages = 0
+        self._outages, self._has_compared = 0, False
         self._kept: set[ServiceKey] = set()
         """The items whose deletion on one side was part of a mass deletion."""
         self._left: dict[ServiceKey, LeftBehind] = {}
@@ -119,9 +119,10 @@ class ItemExchange:
 
         async def handle(key: ServiceKey) -> None:
             self._forget(key)
+            is_new = self._has_compared and key not in self._seen
             self._seen[key] = listed[key]
             try:
-                change = deletions.get(key) or await self._decide(key, listed[key])
+                change = deletions.get(key) or await self._decide(key, listed[key], is_new=is_new)
                 if change is not None and change.is_deletion and key not in deletions:
                     deletions[key] = change
                     self._retry_at_s[key] = now_s
@@ -132,7 +133,8 @@ class ItemExchange:
 
         try:
             await for_each(due, handle)
-            self._kept -= {*due} - deletions.keys()
+            self._has_compared = True
+            self._kept -= {*due} - self._retry_at_s.keys()
             agreed = sum(bool(it.theirs and it.our_newest) for it in listed.values())
             if is_mass_deletion(len(deletions), agreed + len(deletions)):
                 self._kept |= deletions.keys()
@@ -154,8 +156,11 @@ class ItemExchange:
         for each in (self._retry_at_s, self._left, self.conflicts):
             each.pop(key, None)
 
-    async def _decide(self, key: ServiceKey, seen: _Seen) -> _Change | None:
+    async def _decide(self, key: ServiceKey, seen: _Seen, *, is_new: bool) -> _Change | None:
         ours, theirs = await self._ours.read(key), seen.theirs
+        if is_new and ours.state is None:
+            # Both sides lacked the item until now, even if no bridge has seen its deletion.
+            self._ledger.put(key, ours.newest)
         if ours.has_own_trial:
             problem = "its trial selects clients by other means than addresses, and stays here"
             self._left[key] = LeftBehind("trial", shown(key), problem, "end it before going back")

@@ -136,7 +136,8 @@ class OurItems:
             trial = replace(new, content=new.grey.content, data_key=new.grey.data_key)
             wanted.append(self._version(item, trial, secret=secret))
             wanted[-1].audience.names.extend(new.grey.addresses)
-        newest = item.newest
+        # As a condition, 0 stands for an item that is deleted or has never existed.
+        newest = 0 if item.history and item.history[0].deleted else item.newest
         for version in wanted:
             made = await self._publish(item.key, version, newest, secret=secret)
             if not (newest := made.version):

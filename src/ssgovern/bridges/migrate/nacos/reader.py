@@ -184,6 +184,8 @@ class NacosReader:
     async def item(self, key: NacosKey) -> ItemState | None:
         """Read an item afresh; None if Nacos says that it does not exist."""
         is_v3 = await self.server.is_v3()
+        # The answer may be newer than the listed row, so that row no longer vouches for it.
+        self._rows.pop(key, None)
         names = item_names(key, is_v3=is_v3)
         if is_v3:
             answer = await self.server.send("GET", "/v3/admin/cs/config", names)
