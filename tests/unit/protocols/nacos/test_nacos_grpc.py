@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -411,6 +412,34 @@ def test_a_silent_client_is_probed_and_closed(
             await until_ports(served.http["nacos"], "s", [])
 
     monkeypatch.setattr(nacos_limits, "NACOS_ACKNOWLEDGE_MS", 100)
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("lost", "staying", "is_cut"), [(10, 1, True), (9, 0, False), (10, 10, False)]
+)
+def test_a_cut_of_most_connections_removes_no_instance_at_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: int, staying: int, *, is_cut: bool
+) -> None:
+    """Regression: when a balancer went back to Nacos, instances left before their copies came."""
+    monkeypatch.setattr(holdings, "_CUT_WITHIN_S", 600.0)
+    monkeypatch.setattr(holdings, "GRACE_S", 0.5)
+
+    async def body(served: Served) -> None:
+        async def register(stack: AsyncExitStack, ports: list[int]) -> None:
+            for port in ports:
+                client = await stack.enter_async_context(connected(served.ports["nacos"]))
+                await client.register("s", port)
+
+        kept, cut = [*range(1001, 1001 + staying)], [*range(2001, 2001 + lost)]
+        async with AsyncExitStack() as others:
+            await register(others, kept)
+            async with AsyncExitStack() as balancer:
+                await register(balancer, cut)
+            if is_cut:
+                await asyncio.sleep(3 * holdings.GRACE_S)
+            await until_ports(served.http["nacos"], "s", kept + cut if is_cut else kept)
+
     with_nacos(tmp_path, body)
 
 

@@ -11,7 +11,7 @@ instance is restored within one renewal interval if it is removed.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -40,6 +40,11 @@ _LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 40_000), Lifetime(0, 60_000)
 """How long an instance's lease lasts without renewal. It covers the time that a client needs to
 notice that its node is dead, plus the grace period.
 """
+_CUT_CONNECTIONS_MIN, _CUT_WITHIN_S = 10, 2.0
+CUT_GRACE_S = 30.0
+"""The grace period if most connections end at once. A balancer has then cut them, and their clients
+may have gone to a Nacos, where a bridge needs longer than `GRACE_S` to find them all.
+"""
 _IN_DOUBT = b""
 """Stands for an instance whose registration failed, but may have taken effect. It is not renewed,
 but the client's deregistration removes it.
@@ -66,6 +71,7 @@ class NacosHoldings:
         self._context = parts.context
         self._leases = ConnectionLeases(parts.context.instance_writer)
         self._holders: dict[NacosSession, _Holder] = {}
+        self._lost_at_s: deque[float] = deque()
 
     async def replace(
         self, session: NacosSession, caller: Caller, key: ServiceKey, wanted: Sequence[Fields]
@@ -101,9 +107,18 @@ class NacosHoldings:
             return
         if not session.keeps_lease:
             self._leases.on_closed(holder, PYTHON_GRACE_S if session.is_python else GRACE_S)
+            self._maybe_note_cut()
         # A stopping node renews until its end, for a client that knows no other address.
         elif not self.is_stopping:
             self._leases.on_closed(holder, holder.lifetime.remove_after_ms / 1000.0)
+
+    def _maybe_note_cut(self) -> None:
+        lost, now_s = self._lost_at_s, asyncio.get_running_loop().time()
+        lost.append(now_s)
+        while lost[0] < now_s - _CUT_WITHIN_S:
+            lost.popleft()
+        if len(lost) >= _CUT_CONNECTIONS_MIN and len(lost) > len(self._holders):
+            self._leases.postpone_removals(CUT_GRACE_S)
 
     def check_rights(self, session: NacosSession) -> None:
         """Raise if a connection has lost the right to one of its instances."""

@@ -53,6 +53,7 @@ class ConnectionLeases:
         self._connected: dict[LeaseHolder, None] = {}
         self._leaving: dict[LeaseHolder, tuple[float, float]] = {}
         """The lost connections, each with the end and the length of its grace period."""
+        self._postponed_until_s = 0.0
 
     def add(self, holder: LeaseHolder) -> None:
         """Start renewing the leases of a connection."""
@@ -62,6 +63,10 @@ class ConnectionLeases:
         """Stop renewing the leases of a lost connection, and start its grace period."""
         del self._connected[holder]
         self._leaving[holder] = self._loop.time() + grace_s, grace_s
+
+    def postpone_removals(self, seconds: float) -> None:
+        """Let no grace period end within this time. The leases may still expire."""
+        self._postponed_until_s = self._loop.time() + seconds
 
     async def renew(self, interval_s: float) -> None:
         """Renew the leases of open connections, until cancelled."""
@@ -102,7 +107,7 @@ class ConnectionLeases:
             lost = [
                 holder
                 for holder, (until_s, grace_s) in self._leaving.items()
-                if until_s <= now_s
+                if max(until_s, self._postponed_until_s) <= now_s
                 and not self._writer.hold.postpones((now_s - until_s) * 1000.0, grace_s * 1000.0)
             ]
             for holder in lost:
