@@ -12,7 +12,7 @@ import pytest
 
 from ssgovern.bridges.migrate.check.access_log import AccessLog
 from ssgovern.bridges.migrate.check.comparison import lasting
-from ssgovern.bridges.migrate.check.report import Observation
+from ssgovern.bridges.migrate.check.report import Observation, SideClient, _client_lines
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.http.routes import dialect_of
 from ssgovern.protocols.nacos.http.served import SERVED
@@ -103,3 +103,10 @@ def test_a_difference_must_be_found_twice() -> None:
         return [stays, new]
 
     assert asyncio.run(lasting([gone, stays], second, 0.001, print)) == [stays]
+
+
+def test_the_most_used_versions_are_shown() -> None:
+    """Regression: versions with one client each hid the version that most applications use."""
+    rare = [SideClient("a", f"rare-{n}", True, (f"10.0.0.{n}",)) for n in range(9)]
+    usual = [SideClient(f"z{n}", "usual", True, (f"10.0.1.{n}",)) for n in range(9)]
+    assert "usual" in [*_client_lines("Nacos", [*rare, *usual])][1]

@@ -134,17 +134,21 @@ def applications_text(clients: Sequence[SideClient]) -> str:
     return visible(", ".join(f"{each:.40}" for each in names[:3])) + more
 
 
+def _count(clients: Sequence[SideClient]) -> int:
+    return sum(len(each.addresses) for each in clients)
+
+
 def _client_lines(title: str, clients: Sequence[SideClient]) -> Iterator[str]:
     """Yield one line for each library version, because a company has few of those."""
     kinds: defaultdict[tuple[str, bool | None], list[SideClient]] = defaultdict(list)
     for each in clients:
         kinds[visible(f"{each.version:.40}") or "version unknown", each.logs_in].append(each)
-    yield f"Clients of {title}: {sum(len(each.addresses) for each in clients):,}"
-    shown = list(kinds.items())[:_CLIENTS_SHOWN]
+    yield f"Clients of {title}: {_count(clients):,}"
+    ranked = sorted(kinds.items(), key=lambda it: (bool(it[0][1]), -_count(it[1])))
+    shown = ranked[:_CLIENTS_SHOWN]
     width = max((columns_of(version) for (version, _), _ in shown), default=0)
     for (version, logs_in), some in shown:
         login = {True: "logs in", False: "no login", None: "-"}[logs_in]
-        count = sum(len(each.addresses) for each in some)
-        yield f"  {count:>5,}  {version:<{width}}  {login:<8}  {applications_text(some)}"
+        yield f"  {_count(some):>5,}  {version:<{width}}  {login:<8}  {applications_text(some)}"
     if len(kinds) > len(shown):
         yield f"  and {counted(len(kinds) - len(shown), 'more version')}"
