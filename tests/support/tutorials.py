@@ -19,8 +19,8 @@ from support.ports import free_port
 from support.waiting import wait_until
 
 DOCS = Path(__file__).parents[2] / "docs"
-_PORT = re.compile(r"\b(742[01]|7430|800[012]|8080|1?8848)\b")
-_REPEATED = ("curl", "ss-govern get", "ss-govern telemetry", "ss-govern migrate")
+_PORT = re.compile(r"\b(742[01]|800[012]|8080|8848)\b")
+_REPEATED = ("curl", "ss-govern get", "ss-govern telemetry")
 """Commands that change nothing, which a reader repeats until a program has started."""
 
 
@@ -40,7 +40,7 @@ class Reader:
     def moved(self, text: str) -> str:
         """Replace the ports by free ones, in the same order."""
         if not self._ports:
-            written = ("7420", "7421", "7430", "8000", "8001", "8002", "8080", "8848", "18848")
+            written = ("7420", "7421", "8000", "8001", "8002", "8080", "8848")
             free = sorted(str(free_port()) for _ in written)
             self._ports = dict(zip(written, free, strict=True))
         return _PORT.sub(lambda found: self._ports[found[0]], text)

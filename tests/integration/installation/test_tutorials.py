@@ -1,4 +1,4 @@
-"""The tutorials work as written. Those for Spring are in tests/compat."""
+"""The tutorials work as written. Those for Spring and for Nacos are in tests/compat."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ def test_both_languages_show_the_same(name: str) -> None:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", ["python", "nacos"])
-def test_every_command_prints_what_the_page_shows(name: str, tmp_path: Path) -> None:
+def test_every_command_prints_what_the_page_shows(tmp_path: Path) -> None:
     """With only the ports replaced, every command succeeds and has the printed output."""
     with_telemetry = {"SS_GOVERN_TELEMETRY_START": "auto", "SS_GOVERN_REPORT": "on"}
-    Reader(tmp_path).follow(f"en/tutorials/{name}.md", with_telemetry if name == "python" else {})
+    Reader(tmp_path).follow("en/tutorials/python.md", with_telemetry)
