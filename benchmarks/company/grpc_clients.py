@@ -18,6 +18,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
+from typing import Any, cast
 
 from benchmarks.company.fleet import FAILURES, Fleet
 from benchmarks.company.plan import INSTANCES_PER_SERVICE, CompanyProgram, item_content
@@ -27,6 +28,19 @@ from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 LOST_FROM_LIST = "lists that lost an instance"
 STALE_RESPONSE = "responses replaced a newer list"
 _REDO_S = 3.0
+
+
+def hosts_in(message: bytes) -> list[dict[str, Any]]:
+    """Return the instances in a push, or in the response to a subscription."""
+    text = message[message.index(b'"hosts":') + len(b'"hosts":') :].decode(errors="replace")
+    return cast("list[dict[str, Any]]", json.JSONDecoder().raw_decode(text)[0])
+
+
+def _count_healthy(message: bytes) -> int:
+    if b"ssg-origin" not in message:
+        return message.count(b'"healthy":true')
+    # A bridge's copy may stand beside its original.
+    return len({each["ip"] for each in hosts_in(message) if each["healthy"] and each["enabled"]})
 
 
 class _RpcClient(ABC):
@@ -123,7 +137,7 @@ class _NamingClient(_RpcClient):
             self._fleet.unserved.discard(self)
 
     def _on_response(self, service: bytes, response: bytes) -> None:
-        size = response.count(b'"healthy":true')
+        size = _count_healthy(response)
         if size < self._sizes[service]:
             # The client is not served until the server pushes the list again.
             self._fleet.failures[STALE_RESPONSE] += 1
@@ -135,7 +149,7 @@ class _NamingClient(_RpcClient):
         if type_ != b"NotifySubscriber":
             return
         service = text_in(message, b"name").rpartition(b"@@")[2]
-        size = message.count(b'"healthy":true')
+        size = _count_healthy(message)
         if size < self._sizes[service]:
             self._fleet.losses[LOST_FROM_LIST] += 1
         self._sizes[service] = size

@@ -10,6 +10,7 @@ import base64
 import os
 import secrets
 import shlex
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from pathlib import Path
 import httpx
 import pytest
 from programs import Program
+from support.hosts import Hosts
 from support.ports import free_port, is_unused
 from support.waiting import wait_until
 
@@ -30,6 +32,7 @@ _OPENED = ("java.lang", "java.lang.reflect", "java.util")
 class RealNacos:
     """A running server. Its gRPC port is 1000 above `port`."""
 
+    host: str
     port: int
     major: int
     home: Path
@@ -40,7 +43,7 @@ class RealNacos:
 
     @property
     def url(self) -> str:
-        return f"http://127.0.0.1:{self.port}/nacos"
+        return f"http://{self.host}:{self.port}/nacos"
 
     @property
     def access_logs(self) -> list[Path]:
@@ -49,26 +52,34 @@ class RealNacos:
 
 @contextmanager
 def real_nacos(
-    place: Path, major: int = 2, *, auth: bool = False, settings: Mapping[str, str] | None = None
+    place: Path,
+    major: int = 2,
+    *,
+    auth: bool = False,
+    settings: Mapping[str, str] | None = None,
+    machine: tuple[Hosts, int] | None = None,
 ) -> Iterator[RealNacos]:
     """Run Nacos with its data in `place`. `settings` override Nacos's properties.
 
     With `auth`, clients must log in. Nacos 3 has its administrator even without `auth`, because
-    its admin routes need a login by default.
+    its admin routes need a login by default. On a `machine` of its own, it has its usual ports.
     """
     variable = "NACOS_JAR" if major == 2 else "NACOS3_JAR"
     if not (jar := os.environ.get(variable)):
         pytest.skip(f"no jar of a real Nacos server: set {variable}")
-    port, home = _free_ports(), place / f"nacos-{major}"
+    host, port, launcher = "127.0.0.1", _free_ports(), tuple[str, ...]()
+    if machine is not None:
+        host, port, launcher = machine[0].address(machine[1]), 8848, machine[0].launcher(machine[1])
+    home = place / f"nacos-{major}"
     home.mkdir(parents=True, exist_ok=True)
     key = "nacos.core.auth.plugin.nacos.token.secret.key"
     properties = {
         "nacos.standalone": "true",
         "nacos.home": str(home),
         "user.home": str(home),
-        "nacos.server.ip": "127.0.0.1",
-        "server.address": "127.0.0.1",
-        "nacos.remote.grpc.listen.ip": "127.0.0.1",
+        "nacos.server.ip": host,
+        "server.address": host,
+        "nacos.remote.grpc.listen.ip": host,
         "server.port" if major == 2 else "nacos.server.main.port": str(port),
         "nacos.deployment.type": "server",
         "server.tomcat.accesslog.buffered": "false",
@@ -81,7 +92,7 @@ def real_nacos(
         key: base64.b64encode(secrets.token_hex(24).encode()).decode(),
         **(settings or {}),
     }
-    argv = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    argv = [*launcher, "java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
     argv += [f"--add-opens=java.base/{each}=ALL-UNNAMED" for each in _OPENED]
     argv += [f"-D{name}={value}" for name, value in properties.items()]
     argv += ["-jar", str(Path(jar).resolve())]
@@ -95,13 +106,13 @@ def real_nacos(
         assert program.is_running, output()
         return f"{'Nacos' if major == 2 else 'Nacos Server API'} started successfully" in output()
 
-    url = f"http://127.0.0.1:{port}/nacos"
+    url = f"http://{host}:{port}/nacos"
     try:
         wait_until(has_started, output, _START_S_MAX)
         with httpx.Client(base_url=url, trust_env=False, timeout=60) as http:
             if auth or major > 2:
                 _log_in(http, "/v1/auth/users" if major == 2 else "/v3/auth/user")
-            yield RealNacos(port, major, home, properties[key], http)
+            yield RealNacos(host, port, major, home, properties[key], http)
     finally:
         program.kill()
 
@@ -116,5 +127,17 @@ def _free_ports() -> int:
 def _log_in(http: httpx.Client, users: str) -> None:
     # From 2.4 on, the first caller chooses the administrator's password.
     http.post(f"{users}/admin", data={"password": ADMIN_PASSWORD})
-    answer = http.post(f"{users}/login", data={"username": ADMIN, "password": ADMIN_PASSWORD})
-    http.headers["accessToken"] = answer.raise_for_status().json()["accessToken"]
+    http.headers["accessToken"] = token_of(http, f"{users}/login", ADMIN, ADMIN_PASSWORD)
+
+
+def token_of(http: httpx.Client, path: str, user: str, password: str) -> str:
+    """Log in. A Nacos that caches its users knows a new one only after up to 15 s."""
+    answers: list[httpx.Response] = []
+
+    def is_known() -> bool:
+        time.sleep(0.5 if answers else 0)
+        answers.append(http.post(path, data={"username": user, "password": password}))
+        return answers[-1].is_success
+
+    wait_until(is_known, lambda: answers[-1].text)
+    return str(answers[-1].json()["accessToken"])
