@@ -25,7 +25,8 @@ from benchmarks.company.servers import Installation, ServerProcess
 from benchmarks.contender import Place
 from benchmarks.peers.nacos import NacosConnection
 
-_ARRIVALS_PER_S = 50
+_ARRIVALS_PER_S = 20
+"""A Nacos that is short of CPU does not recover from the retries after a faster start."""
 
 
 class Service(NamedTuple):
@@ -45,6 +46,8 @@ def run_in_background(stack: ExitStack) -> Callable[[Coroutine[Any, Any, None]],
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=1)
+        # The transports close in later iterations.
+        await asyncio.sleep(0.5)
 
     thread = threading.Thread(target=loop.run_until_complete, args=(run(),))
     thread.start()

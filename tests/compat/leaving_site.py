@@ -130,7 +130,7 @@ class LeavingSite:
         for process in self.processes.values():
             process.watch.wanted["title"] = "title-0"
             for subject in process.watch.shown:
-                repeat(stack, partial(process.observe, subject), 0.5 if subject in CALLS else 1.0)
+                repeat(stack, partial(process.observe, subject), 1.0 if subject in CALLS else 3.0)
         self.lists: dict[int, ListWatch] = {}
         self.until_well()
         self.running = self._find_running()
@@ -175,8 +175,10 @@ class LeavingSite:
         self.start("seata", _SEATA, OPERATOR)
         there = {"ip": self.hosts.address(OPERATOR), "ephemeral": "false"}
         post("ns/instance", serviceName="shop@@catalog", port="8091", **there)
-        seata = {"serviceName": "SEATA_GROUP@@seata-server", "clusterName": "default"}
-        post("ns/instance", port="8091", **seata, **there)
+        # The default group depends on the version of Seata's client.
+        for group in ("SEATA_GROUP", "DEFAULT_GROUP"):
+            seata = {"serviceName": f"{group}@@seata-server", "clusterName": "default"}
+            post("ns/instance", port="8091", **seata, **there)
         url, probe = f"{self.nacos.url}/v1/ns/instance/list", {"serviceName": "catalog"}
         for token in tokens.values():
             # Nacos caches roles as well.

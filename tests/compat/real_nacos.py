@@ -92,7 +92,7 @@ def real_nacos(
         key: base64.b64encode(secrets.token_hex(24).encode()).decode(),
         **(settings or {}),
     }
-    argv = [*launcher, "java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    argv = [*launcher, "java", "-Xmx1500m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
     argv += [f"--add-opens=java.base/{each}=ALL-UNNAMED" for each in _OPENED]
     argv += [f"-D{name}={value}" for name, value in properties.items()]
     argv += ["-jar", str(Path(jar).resolve())]
