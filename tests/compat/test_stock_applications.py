@@ -223,8 +223,22 @@ def until_only_successors_answer(site: StockSite, since_s: float) -> None:
     wait_until(lambda: not lagging(), lagging, WAIT_S_MAX)
 
 
+def test_a_stop_under_calls(site: StockSite, measured: list[str]) -> None:
+    """An instance deregisters at SIGTERM, and its callers move. With the starter, no call fails."""
+    old = start_successors(site)
+    with column(site, "stop", measured):
+        began_s = time.monotonic()
+        site.stop(old)
+        until_only_successors_answer(site, began_s)
+        assert not [each.application.name for each in old if site.instances_of(each)]
+        site.until_well()
+
+
 def test_a_deployment_loses_no_call(site: StockSite, measured: list[str]) -> None:
-    """Callers leave an instance that is taken out of service, so that it can stop unnoticed."""
+    """Callers leave an instance that is taken out of service, so that it can stop unnoticed.
+
+    No later test may start an instance, because the old addresses stay out of service.
+    """
     old = start_successors(site)
     with column(site, "deployment", measured):
         began_s = time.monotonic()
@@ -234,17 +248,6 @@ def test_a_deployment_loses_no_call(site: StockSite, measured: list[str]) -> Non
                 site.registry.update(service, instance, group=group, enabled=False, any_owner=True)
         until_only_successors_answer(site, began_s)
         site.stop(old)
-        site.until_well()
-
-
-def test_a_stop_under_calls(site: StockSite, measured: list[str]) -> None:
-    """An instance deregisters at SIGTERM, and its callers move. With the starter, no call fails."""
-    old = start_successors(site)
-    with column(site, "stop", measured):
-        began_s = time.monotonic()
-        site.stop(old)
-        until_only_successors_answer(site, began_s)
-        assert not [each.application.name for each in old if site.instances_of(each)]
         site.until_well()
 
 
