@@ -235,7 +235,8 @@ def test_running_requests_finish_before_any_library_stops(shop: Shop) -> None:
         return httpx.get(f"http://127.0.0.1:{port}{path}", trust_env=False, timeout=600).text
 
     def call_until_it_is_the_provider() -> str:
-        while (answer := call(shop.base.port, "/dubbo?held=provider")) == _BASE[1]:
+        # The last hop, through Feign, may reach either instance.
+        while (answer := call(shop.base.port, "/dubbo?held=provider")).startswith("base[] base[]"):
             assert leaving.process.poll() is None
         return answer
 
@@ -249,7 +250,12 @@ def test_running_requests_finish_before_any_library_stops(shop: Shop) -> None:
         transaction = pool.submit(call, leaving.port, "/transaction?held=transaction")
         provider = pool.submit(call_until_it_is_the_provider)
         try:
-            wait_until(lambda: leaving.said().count("holding in") == 3, leaving.said, START_S)
+            wait_until(
+                lambda: leaving.said().count("holding in") == 3 or provider.done(),
+                leaving.said,
+                START_S,
+            )
+            assert not provider.done(), provider.result()
             with Traffic(shop.base.port, "/chain") as traffic:
                 leaving.process.send_signal(signal.SIGTERM)
                 wait_until(lambda: "Commencing graceful" in leaving.said(), leaving.said, START_S)
