@@ -149,6 +149,30 @@ def test_a_cold_node_delays_the_first_changes_for_a_python_client(
     with_nacos(tmp_path, body)
 
 
+def test_a_cold_node_lets_an_unsettled_python_client_listen_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: a second switch cancelled a listen request that waited for its item to load."""
+    monkeypatch.setattr(nacos_limits, "NACOS_COLD_MS", 600_000)
+    monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_SETTLED_MS", 1_500)
+
+    async def body(served: Served) -> None:
+        await served.registry.configuration.publish("a", "two")
+        port, version = served.ports["nacos"], "Nacos-Python-Client:v3.2.0"
+        async with connected(port, version, labels={"module": "config"}) as client:
+
+            async def changed() -> list[str]:
+                listened = listening_to(a=md5("one"))
+                answer = await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
+                return [each["dataId"] for each in answer["changedConfigs"]]
+
+            assert await changed() == []
+            assert (await client.pushed())["dataId"] == "a"
+            assert await changed() == ["a"]
+
+    with_nacos(tmp_path, body)
+
+
 def test_a_request_whose_client_has_timed_out_is_not_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

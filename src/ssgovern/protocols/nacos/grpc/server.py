@@ -158,7 +158,7 @@ class GrpcConnection(TcpConnection):
         self._counted_bytes = 0
         self._will_flush = False
         self._received_s = grpc.loop.time()
-        self._probed_s = self._answered_s = self._settled_s = 0.0
+        self._probed_s = self._answered_s = 0.0
 
     def __repr__(self) -> str:
         return f"<GrpcConnection {self._id} calls={len(self._answering)}>"
@@ -396,7 +396,8 @@ class GrpcConnection(TcpConnection):
         if self.session.is_python:
             self._grpc.of_python.setdefault(self.address, {})[self] = None
             if self._grpc.may_be_slow and labels.get("module") == "config":
-                self._settled_s = self._received_s + nacos_limits.NACOS_PYTHON_SETTLED_MS / 1000.0
+                settling_s = nacos_limits.NACOS_PYTHON_SETTLED_MS / 1000.0
+                self.session.settled_s = self._received_s + settling_s
         # Clients that send an ability table wait for this acknowledgement. Other clients cannot
         # parse it.
         if body.has("abilityTable"):
@@ -429,14 +430,15 @@ class GrpcConnection(TcpConnection):
     # --- sending ---------------------------------------------------------------------------
 
     def _notify(self, message: bytes) -> None:
-        if self._settled_s and self._grpc.loop.time() < self._settled_s:
-            self.port.start(self._push_when_settled(message))
+        settled_s = 0.0 if self.session is None else self.session.settled_s
+        if settled_s and self._grpc.loop.time() < settled_s:
+            self.port.start(self._push_at(settled_s, message))
         else:
             self._push(message)
 
-    async def _push_when_settled(self, message: bytes) -> None:
+    async def _push_at(self, settled_s: float, message: bytes) -> None:
         """A changed item must not cause a request just as the client switches (`_must_pause`)."""
-        await asyncio.sleep(self._settled_s - self._grpc.loop.time())
+        await asyncio.sleep(settled_s - self._grpc.loop.time())
         if self.session is not None:
             self._push(message)
 

@@ -61,13 +61,20 @@ class NacosSession:
         """Whether the node has told the client to reconnect, for lack of room."""
         self.keeps_lease = False
         """Whether the node made the client reconnect, so that a close is no sign of its death."""
+        self.settled_s = 0.0
+        """Until then, the client may switch connections again, and must have no request pending."""
         self.send = send
         self._close = close
         self._by_topic: dict[Hashable, _InFlight] = {}
         self._by_id: dict[str, _InFlight] = {}
 
     def __repr__(self) -> str:
-        return f"<NacosSession {self.id} unacknowledged={len(self._by_id)}>"
+        return f"<NacosSession {self.id} unacknowledged={self.unacknowledged}>"
+
+    @property
+    def unacknowledged(self) -> int:
+        """The number of topics whose push is in flight."""
+        return len(self._by_id)
 
     def close(self) -> None:
         """End the session. The client then reconnects and repeats its requests."""

@@ -11,7 +11,7 @@ import asyncio
 import itertools
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -242,6 +242,8 @@ class NacosSubscriptions:
         self, session: NacosSession, caller: Caller, known: Mapping[SpelledKey, str]
     ) -> list[SpelledKey]:
         """Listen to items; return those whose MD5 differs from the client's MD5 in `known`."""
+        if self._maybe_postpone(session, known):
+            return []
         opened: dict[SpelledKey, CachedItem] = {}
 
         def add(item: SpelledKey, copy: CachedItem) -> None:
@@ -259,6 +261,19 @@ class NacosSubscriptions:
         if excess is not None:
             self._maybe_send_away(session, caller, excess)
         return await changed_items(self._stored, caller, session.client, known, opened)
+
+    def _maybe_postpone(self, session: NacosSession, items: Collection[SpelledKey]) -> bool:
+        """Spare an unsettled client the wait for items, which a second switch would cancel.
+
+        The pushes arrive when it has settled, and make it repeat the request.
+        """
+        now_s = self._loop.time()
+        has_room = session.unacknowledged + len(items) <= limits.NACOS_SUBSCRIPTIONS_MAX
+        if not (session.may_reconnect_twice and now_s < session.settled_s and has_room):
+            return False
+        for item in items:
+            session.push(item, self.new_push("ConfigChangeNotifyRequest", item_fields(item)), now_s)
+        return True
 
     def _maybe_send_away(
         self, session: NacosSession, caller: Caller, excess: SsGovernError
