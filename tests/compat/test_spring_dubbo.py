@@ -199,14 +199,18 @@ def test_a_version_whose_dubbo_calls_fail_is_rolled_back(shop: Shop) -> None:
     def rollout() -> Any:
         return shop.api("services/shop/stock/rollout")
 
+    def answers(count: int) -> set[tuple[int, str]]:
+        return {get(shop.base.port, "/chain") for _ in range(count)}
+
     assert rollout()["old_instances"] == 1
     with shop.spring.programs_of_a_test():
         shop.start("broken", version="v2").registered()
         with _calls(shop.base.port, "/chain"):
             wait_until(lambda: rollout()["state"] in ("reverting", "rolled-back"), rollout, 600)
         assert "failing" in {each["cause"] for each in rollout()["events"]}, rollout()
-        shop.until("/chain", _BASE)
-        assert {get(shop.base.port, "/chain") for _ in range(20)} == {_BASE}
+        # Dubbo gets the rule a moment after the decision, and confirms nothing.
+        wait_until(lambda: answers(20) == {_BASE}, shop.base.said, START_S)
+        assert answers(200) == {_BASE}
 
 
 @contextmanager
