@@ -126,6 +126,25 @@ def test_a_dubbo_application_is_rolled_out_by_its_application_version(place: Pla
     wait_until(lambda: [e.port for e in place.registry.get("greeter") if not e.enabled] == [2])
 
 
+def test_a_rollback_disables_dubbo_in_a_group_of_its_own(place: Place) -> None:
+    """Regression: Dubbo kept calling the loser. An instance on another host is left alone."""
+    register, get = partial(place.registry.register, "stock"), partial(place.registry.get, "stock")
+    for host, version in (("10.0.0.1", "v1"), ("10.0.0.2", "v2"), ("10.0.0.3", "v2")):
+        metadata = {"dubbo.endpoints": "[]", "application.version": version}
+        register(group="DUBBO_GROUP", host=host, port=2, metadata=metadata)
+        if host != "10.0.0.3":
+            register(group="shop", host=host, port=1, version=version)
+    place.run("rollout start stock --to v2 -g shop")
+    place.run("rollout abort stock -g shop")
+
+    def disabled() -> list[str]:
+        return [
+            e.id for group in ("shop", "DUBBO_GROUP") for e in get(group=group) if not e.enabled
+        ]
+
+    wait_until(lambda: disabled() == ["10.0.0.2:1", "10.0.0.2:2"], disabled, 120)
+
+
 def test_a_split_in_the_way_is_named(place: Place) -> None:
     """Regression: the error told the user to reorder a document that only rollouts write."""
     place.registry.register("split", host="127.0.0.1", port=1, version="v1")

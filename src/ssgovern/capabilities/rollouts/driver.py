@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.dubbo_ports import DubboPorts
 from ssgovern.capabilities.rollouts.judging import baseline
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls, Tally
@@ -101,6 +102,7 @@ class RolloutDriver:
         self._wall_ms = wall_ms
         self._on_verdict = on_verdict
         self._lanes, self._roster = LaneLabels(), Roster()
+        self._dubbo = DubboPorts(self._lanes)
         self._doubtful: tuple[str, str] | None = None
         self._rest: _Rest | None = None
         self._history: list[Interval] = []
@@ -210,7 +212,8 @@ class RolloutDriver:
     # --- observing -------------------------------------------------------------------------
 
     async def _instances(self, registry: Registry, key: ServiceKey) -> list[Instance]:
-        return await labelled_instances(key, registry, self._lanes)
+        own = await labelled_instances(key, registry, self._lanes)
+        return own + await self._dubbo.beside(own, key, registry, self._wall_ms())
 
     async def _read(self, registry: Registry, rollout: Rollout) -> _Stored:
         async def read(name: str) -> _Item:
@@ -453,8 +456,9 @@ class RolloutDriver:
             weight=mark.weight,
             mark_kept_ms=0,
         )
+        key = self._dubbo.places.get(mark.instance.id, rollout.key)
         request = native_pb2.UpdateRequest(
-            service=key_to_wire(rollout.key),
+            service=key_to_wire(key),
             instance_id=mark.instance.id,
             any_owner=True,
             if_revision=mark.instance.revision,
@@ -463,11 +467,7 @@ class RolloutDriver:
         # The instance has left or changed. The next round sees what it needs now.
         with suppress(NotFoundError, RevisionConflictError):
             await self._cluster.call(
-                MessageType.UPDATE,
-                request,
-                native_pb2.UpdateResponse,
-                repeatable=False,
-                key=rollout.key,
+                MessageType.UPDATE, request, native_pb2.UpdateResponse, repeatable=False, key=key
             )
 
 
