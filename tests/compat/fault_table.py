@@ -1,7 +1,6 @@
 """The table of faults and clients. Run this file to write it into the manual from the last report.
 
-test_stock_applications.py adds each column to the report as soon as it has measured it. Pass
-`--without-times` if other work kept the machine busy during that run.
+test_stock_applications.py adds each column to the report as soon as it has measured it.
 """
 
 from __future__ import annotations
@@ -48,7 +47,6 @@ _WORDS = {
     "client": ("Client", "客户端"),
     "repaired": ("Until repaired", "直到修复"),
     "unlisted": ("unlisted", "曾离开列表"),
-    "unharmed": ("no failure", "无失败"),
     "up": ("up", "正常"),
     "down": ("**down**", "**异常**"),
 }
@@ -76,21 +74,21 @@ class Cell(NamedTuple):
         names = ("calls", "transactions", "lookups", "unlisted", "down")
         return {name for name in names if getattr(self, name)}
 
-    def text(self, language: int = 0, *, has_times: bool = True) -> str:
+    def text(self, language: int = 0) -> str:
         counts = zip((self.calls, self.transactions, self.lookups), "CTL", strict=True)
         parts = []
         if self.delay_s is None:
             parts.append(_WORDS["repaired"][language])
-        elif has_times:
+        else:
             parts.append(f"{self.delay_s} s")
         parts += [f"{count} {unit}" for count, unit in counts if count]
         if self.unlisted:
             parts.append(_WORDS["unlisted"][language])
-        outcome = ", ".join(parts) or _WORDS["unharmed"][language]
+        outcome = ", ".join(parts)
         if self.health_s is None:
             return outcome
         health = _WORDS["down" if self.down else "up"][language]
-        return f"{outcome}; {health} {self.health_s} s" if has_times else f"{outcome}; {health}"
+        return f"{outcome}; {health} {self.health_s} s"
 
 
 def _columns() -> dict[str, dict[str, Cell]]:
@@ -106,11 +104,11 @@ def report(column: str, cells: dict[str, Cell]) -> None:
 
 
 def _table(titles: dict[str, tuple[str, str]], language: int) -> str:
-    columns, has_times = [_columns()[name] for name in titles], "--without-times" not in sys.argv
+    columns = [_columns()[name] for name in titles]
     lines = [[_WORDS["client"][language], *(title[language] for title in titles.values())]]
     for row, title in _ROWS.items():
         if all(row in cells for cells in columns):
-            texts = (cells[row].text(language, has_times=has_times) for cells in columns)
+            texts = (cells[row].text(language) for cells in columns)
             lines.append([title[language], *texts])
     head, *rows = (f"| {' | '.join(line)} |\n" for line in lines)
     return "".join((head, "|---" * len(lines[0]) + "|\n", *rows))

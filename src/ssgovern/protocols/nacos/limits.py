@@ -19,7 +19,7 @@ NACOS_PYTHON_PAUSE_MS = 1_000
 NACOS_PYTHON_SETUP_MS_MAX = 4_000
 """How long its setup waits for the requests on an earlier connection. The client waits for 5 s."""
 NACOS_PYTHON_SETTLED_MS = 4_000
-"""How long a cold or overloaded node delays the first changes of items on that connection."""
+"""How long a cold or overloaded node delays the listening to items on that connection."""
 NACOS_PYTHON_MOVE_MS = 4_000
 """How long a stopping node waits for Python clients after it has moved all other clients."""
 NACOS_BUFFERED_BYTES_MAX = 64 << 20
