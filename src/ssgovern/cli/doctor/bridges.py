@@ -19,6 +19,8 @@ from ssgovern.server.health.findings import Finding, Level, found, span
 REPORTS = ServiceKey(SYSTEM_NAMESPACE, LINK_REPORTS_GROUP, "ssg-bridges")
 STALE_MS = 30_000
 """Well below the time for which copies outlive a bridge by default."""
+_STARTING_MS_MAX = 900_000
+"""The first copy of thousands of items takes minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +51,8 @@ class BridgeReport:
         """Return `stopped` if the reports have ended, else `stale`, `starting` or `current`."""
         if now_ms - self.reported_ms > STALE_MS:
             return "stopped"
-        if self.age_ms(now_ms) > STALE_MS:
+        is_first_copy = not (self.in_step_ms or self.problem_count)
+        if self.age_ms(now_ms) > (_STARTING_MS_MAX if is_first_copy else STALE_MS):
             return "stale"
         return "current" if self.in_step_ms else "starting"
 

@@ -100,3 +100,9 @@ def test_a_report_gives_findings(fields: dict[str, int], words: list[str]) -> No
     findings = BridgeReport.from_instance(report.to_instance()).findings(100_000)
     said = [f"{each.level}: {each.problem}" for each in findings]
     assert [each[: len(start)] for each, start in zip(said, words, strict=True)] == words
+
+
+def test_a_long_first_copy_is_not_stale() -> None:
+    """Regression: `doctor` failed while a new bridge copied 500 items."""
+    states = [BridgeReport("nacos/n", 1, now_ms).state(now_ms) for now_ms in (100_000, 1_000_000)]
+    assert states == ["starting", "stale"]

@@ -18,7 +18,7 @@ from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
 from ssgovern.bridges.migrate.nacos.values import LeftBehind
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter
-from ssgovern.cli.doctor.bridges import BridgeReport
+from ssgovern.cli.doctor.bridges import STALE_MS, BridgeReport
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted
 from ssgovern.errors import SsGovernError
@@ -137,7 +137,9 @@ class NacosMove:
 
     async def _copy_items(self) -> None:
         began_ms = _wall_ms()
-        if await self.items.step():
+        is_done = await self.items.step()
+        # After a long first copy, the bridge is still starting, and has not become stale.
+        if is_done and (self._in_step_ms["items"] or _wall_ms() - began_ms < STALE_MS / 3):
             self._in_step_ms["items"] = began_ms
         self._name_left_behind()
 
