@@ -178,6 +178,14 @@ def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
 
 
+def test_copies_stay_while_clients_keep_arriving() -> None:
+    """Regression: overloaded nodes admitted the last clients only after the hold had ended."""
+    world = World(*[(CONNECTION, 1.0 + 20 * each) for each in range(7)])
+    world.switch()
+    world.run(130)
+    assert not world.missed["ours"]
+
+
 def test_clients_with_heartbeats_alone_stay_in_nacos_when_they_go_back() -> None:
     """They never register there again, so their copies must become their own registrations."""
     world = World(*[(HEARTBEATS, float(each)) for each in range(1, 6)])
@@ -213,7 +221,7 @@ def test_a_crash_in_a_switch_leaves_nothing_behind(switches: int, number: int) -
         world.run(60)
     world.switch()
     client = world.clients.pop(number)
-    world.run(HOLD_S + 10)
+    world.run(max(each.delay_s for each in world.clients) + HOLD_S + 10)
     assert client.port not in [port for port, _ in (*world.nacos, *world.ours)]
 
 

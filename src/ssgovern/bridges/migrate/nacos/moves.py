@@ -14,7 +14,7 @@ A client of Nacos 1 sends heartbeats, and Nacos accepts them for a copy at its a
 client never registers again when it goes back, so its copy is *handed over*: it loses its marks,
 and stays for as long as the client's heartbeats keep it.
 
-Invariants: only originals are sources, so copies never loop. Every edit ends within `hold_s`.
+Invariants: only originals are sources, so copies never loop. Every edit ends within four holds.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ _EVIDENCE_S = 10.0
 """How long a move or a loss counts as a sign of a switch."""
 _SWITCH_SHARE = 0.1
 """The share of a side's addresses that must leave at once to count as a switch."""
+_HOLDS_MAX = 4
 _LAG_S = 3.0
 """How long Nacos may take to list a write."""
 _SWEEP_S = 6.0
@@ -235,16 +236,15 @@ class Moves:
         is_several = count > 1 and len({each.service for each in lost}) > 1
         if is_several and count >= _SWITCH_SHARE * _count_processes(side.present.values()):
             side.left_at_s = now_s
-        side.gone = {
-            key: it
-            for key, it in side.gone.items()
-            if now_s - it.since_s < (self._hold_s if self._is_held(side, it) else LINGER_S)
-        }
+        side.gone = {key: it for key, it in side.gone.items() if now_s < self._end_s(side, it)}
 
-    @staticmethod
-    def _is_held(side: _Side, gone: _Timed) -> bool:
+    def _end_s(self, side: _Side, gone: _Timed) -> float:
         is_in_switch = gone.since_s < side.left_at_s + _EVIDENCE_S
-        return is_in_switch and gone.instance.lifespan is not Lifespan.OTHER
+        if not is_in_switch or gone.instance.lifespan is Lifespan.OTHER:
+            return gone.since_s + LINGER_S
+        # Overloaded nodes admit the clients slowly, so each arrival starts the hold again.
+        latest_s = max(gone.since_s, side.left_at_s)
+        return min(latest_s + self._hold_s, gone.since_s + _HOLDS_MAX * self._hold_s)
 
     def _follow_way_back(self, now_s: float) -> None:
         ours, nacos = self._ours, self._nacos
