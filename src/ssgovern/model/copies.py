@@ -9,6 +9,15 @@ from ssgovern.model.instance import Instance
 
 ORIGIN = "ssg-origin"
 """The metadata key that marks an instance as a copy, and names the registry it came from."""
+ORIGINAL_ID = "ssg-id"
+DIGEST = "ssg-digest"
+"""The metadata key of the original's hash.
+
+The bridge detects changes by this hash. It cannot compare fields, because a registry may drop or
+alter the fields of a copy.
+"""
+MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
+"""These keys are spelled so that every registry accepts them."""
 FROM_NACOS_LABEL = "ssg-from-nacos"
 """The label of a secret item that came from Nacos. Users from Nacos may use no other secret."""
 SITE_PREFIX = "site/"

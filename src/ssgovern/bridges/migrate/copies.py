@@ -15,18 +15,11 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from ssgovern.model import Instance
+from ssgovern.model.copies import DIGEST as DIGEST
+from ssgovern.model.copies import MARKS as MARKS
 from ssgovern.model.copies import ORIGIN as ORIGIN
+from ssgovern.model.copies import ORIGINAL_ID as ORIGINAL_ID
 from ssgovern.model.copies import UNKNOWN_ORIGIN, origin_of
-
-ORIGINAL_ID = "ssg-id"
-DIGEST = "ssg-digest"
-"""The metadata key of the original's hash.
-
-The bridge detects changes by this hash. It cannot compare fields, because a registry may drop or
-alter the fields of a copy.
-"""
-MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
-"""These keys are spelled so that every registry accepts them."""
 
 _NO_PORT = 1
 _ID_CHARS_MAX = 120

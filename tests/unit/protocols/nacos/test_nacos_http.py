@@ -101,6 +101,21 @@ def test_beats_keep_an_instance_healthy(tmp_path: Path) -> None:
     with_nacos(tmp_path, body)
 
 
+def test_a_java_client_does_not_register_as_a_copy(tmp_path: Path) -> None:
+    """Regression: the client 1.4 adopted its copy's marks, so the bridge kept removing it."""
+
+    async def body(served: Served) -> None:
+        http, java = served.http["nacos"], {"User-Agent": "Nacos-Java-Client:v1.4.2"}
+        metadata = {"ssg-origin": "nacos/old:8848", "ssg-id": "a", "ssg-digest": "b", "team": "x"}
+        beat = json.dumps({"ip": "127.0.0.2", "port": 1002, "metadata": metadata})
+        await http.put(BEAT, data={"serviceName": "orders", "beat": beat}, headers=java)
+        form = ORDERS | {"port": "1003", "metadata": json.dumps(metadata)}
+        await http.post("/nacos/v1/ns/instance", data=form, headers=java)
+        assert [each["metadata"] for each in await hosts(http, "orders")] == [{"team": "x"}] * 2
+
+    with_nacos(tmp_path, body)
+
+
 def test_any_instance_is_changed_by_its_address(tmp_path: Path) -> None:
     """An operator's change reaches a native instance, and outlives a new registration."""
 

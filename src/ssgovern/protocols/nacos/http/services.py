@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.copies import MARKS, ORIGIN
 from ssgovern.protocols.nacos import document, limits
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.http.call import NO_INSTANCE, NacosCall, coded
@@ -13,6 +14,7 @@ from ssgovern.server.api.foreign.http import Response
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BEAT_OK, _BEAT_UNKNOWN = 10200, 20404
+_LIFETIMES = ("preserved.heart.beat.timeout", "preserved.ip.delete.timeout")
 
 
 async def register(call: NacosCall) -> Response:
@@ -20,12 +22,28 @@ async def register(call: NacosCall) -> Response:
     fields, key, naming = call.fields, call.service().key, call.parts.naming
     if not fields.flag("heartBeat", default=False):
         is_ephemeral = fields.flag("ephemeral", default=True)
-        await naming.register(call.caller, key, fields, is_ephemeral=is_ephemeral)
+        await naming.register(call.caller, key, _unmarked(call, fields), is_ephemeral=is_ephemeral)
     elif not await naming.beat(
         call.caller, key, fields, document.beating_of(fields.pairs("metadata"))
     ):
         return coded(200, NO_INSTANCE, "instance not found", "register the instance again")
     return call.ok()
+
+
+def _unmarked(call: NacosCall, fields: Fields) -> Fields:
+    """Remove a bridge's marks, so that the client's own instance does not look like a copy.
+
+    Java's client 1.x adopts the metadata with which a list shows its own address.
+    """
+    if not call.request.headers.get("user-agent", "").startswith("Nacos-Java-Client"):
+        return fields
+    metadata = fields.pairs("metadata")
+    if ORIGIN not in metadata:
+        return fields
+    # Only the copies in Nacos have the bridge's lifetimes.
+    marks = MARKS if metadata[ORIGIN].startswith("nacos/") else (*MARKS, *_LIFETIMES)
+    own = {key: value for key, value in metadata.items() if key not in marks}
+    return Fields({**fields.values, "metadata": own})
 
 
 async def deregister(call: NacosCall) -> Response:
@@ -38,7 +56,7 @@ async def beat(call: NacosCall) -> Response:
     """Renew an instance. If it is unknown and the beat carries its details, register it."""
     key, naming = call.service().key, call.parts.naming
     described = call.fields.inner("beat")
-    fields = Fields({**call.fields.values, **described.values})
+    fields = _unmarked(call, Fields({**call.fields.values, **described.values}))
     beating = document.beating_of(fields.pairs("metadata"))
     # Do not register a persistent instance from a beat. It needs no beats, and registering it here
     # would make it ephemeral.
