@@ -126,23 +126,22 @@ def test_a_dubbo_application_is_rolled_out_by_its_application_version(place: Pla
     wait_until(lambda: [e.port for e in place.registry.get("greeter") if not e.enabled] == [2])
 
 
-def test_a_rollback_disables_dubbo_in_a_group_of_its_own(place: Place) -> None:
-    """Regression: Dubbo kept calling the loser. An instance on another host is left alone."""
-    register, get = partial(place.registry.register, "stock"), partial(place.registry.get, "stock")
-    for host, version in (("10.0.0.1", "v1"), ("10.0.0.2", "v2"), ("10.0.0.3", "v2")):
+@pytest.mark.parametrize(("other", "ports"), [("DUBBO_GROUP", [2, 12]), ("other-team", [2])])
+def test_a_rollback_disables_dubbo_in_a_group_of_its_own(
+    place: Place, other: str, ports: list[int]
+) -> None:
+    """Regression: Dubbo kept calling the loser. A namesake's instances are left alone."""
+    service = f"stock-{len(ports)}"
+    register, get = partial(place.registry.register, service), partial(place.registry.get, service)
+    for port, version in ((1, "v1"), (2, "v2")):
+        register(group="shop", host="10.0.0.1", port=port, version=version)
         metadata = {"dubbo.endpoints": "[]", "application.version": version}
-        register(group="DUBBO_GROUP", host=host, port=2, metadata=metadata)
-        if host != "10.0.0.3":
-            register(group="shop", host=host, port=1, version=version)
-    place.run("rollout start stock --to v2 -g shop")
-    place.run("rollout abort stock -g shop")
-
-    def disabled() -> list[str]:
-        return [
-            e.id for group in ("shop", "DUBBO_GROUP") for e in get(group=group) if not e.enabled
-        ]
-
-    wait_until(lambda: disabled() == ["10.0.0.2:1", "10.0.0.2:2"], disabled, 120)
+        register(group=other, host="10.1.0.1", port=10 + port, metadata=metadata)
+    place.run(f"rollout start {service} --to v2 -g shop --grace 1s")
+    place.run(f"rollout abort {service} -g shop")
+    rollout = partial(place.rollout, service, "shop")
+    wait_until(lambda: rollout()["state"] == "rolled-back", rollout, 120)
+    assert [e.port for each in ("shop", other) for e in get(group=each) if not e.enabled] == ports
 
 
 def test_a_split_in_the_way_is_named(place: Place) -> None:

@@ -16,7 +16,6 @@ from ssgovern.capabilities.rules.java.namesakes import GroupPresence, is_one_ser
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, ServiceKey
-from ssgovern.model.instance import is_of_dubbo
 from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.rollouts")
@@ -35,14 +34,13 @@ class DubboPorts:
     async def beside(
         self, own: Sequence[Instance], key: ServiceKey, registry: Registry, now_ms: int
     ) -> list[Instance]:
-        """Return Dubbo's instances on the hosts of `own`, which are the instances of `key`."""
+        """Return the other groups' instances, if they and `own` are one service."""
         if abs(now_ms - self._listed_ms) >= limits.ROLLOUT_REST_MS:
             self._listed_ms = now_ms
             await self._find_groups(key, registry)
         others = {e: await labelled_instances(e, registry, self._lanes) for e in self._keys}
         groups = {e.group: GroupPresence.of(listed) for e, listed in {**others, key: own}.items()}
-        web = groups[key.group]
-        if not others or web.is_dubbo_only or not is_one_service(groups):
+        if not others or groups[key.group].is_dubbo_only or not is_one_service(groups):
             self.places = {}
             return []
         ids = {each.id for each in own}
@@ -50,7 +48,7 @@ class DubboPorts:
             each.id: (each, place)
             for place, listed in others.items()
             for each in listed
-            if is_of_dubbo(each.metadata) and each.host in web.hosts and each.id not in ids
+            if each.id not in ids
         }
         self.places = {id_: place for id_, (_, place) in found.items()}
         return [each for each, _ in found.values()]
