@@ -23,6 +23,7 @@ _TICK_S = 0.05
 _FIRST_PER_TICK = 32.0
 _PER_TICK_MIN = 0.5
 _GROWTH = 1.25
+_WINDOW_MIN, _WINDOW_FIRST, _WINDOW_STEP, _WINDOW_SHRINKING = 32.0, 128.0, 2.0, 0.95
 
 
 class Arrival(Protocol):
@@ -40,6 +41,8 @@ class AdmissionRate:
 
     def __init__(self) -> None:
         self._per_tick = self._left = _FIRST_PER_TICK
+        self._window = _WINDOW_FIRST
+        """How many admitted clients may still have their work ahead of them."""
 
     def take(self) -> bool:
         """Use one of this tick's admissions; return False if none is left."""
@@ -48,14 +51,27 @@ class AdmissionRate:
         self._left -= 1.0
         return True
 
-    def on_tick(self, *, is_behind: bool) -> None:
-        """Begin a tick. The rate grows only while it is used, so that a burst begins slowly."""
+    def on_tick(self, *, is_behind: bool, expected: int = 0) -> None:
+        """Begin a tick. The rate grows only while it is used, so that a burst begins slowly.
+
+        `expected` clients are admitted and have sent no request yet. They will cause a delay only
+        seconds later, so their number grows much more slowly than the rate. It does grow, so that
+        silent connections cannot keep other clients out.
+        """
+        if is_behind and expected > _WINDOW_MIN:
+            self._window = max(self._window * _WINDOW_SHRINKING, _WINDOW_MIN)
+        elif not expected:
+            self._window = _WINDOW_FIRST
+        elif expected > self._window * 0.75:
+            self._window += _WINDOW_STEP
         if is_behind:
             self._per_tick = max(self._per_tick / 2, _PER_TICK_MIN)
         elif self._left < 1.0 or self._per_tick < _FIRST_PER_TICK:
             self._per_tick = self._per_tick * _GROWTH + 1.0
         elif self._left > self._per_tick / 2:
             self._per_tick = max(self._per_tick / _GROWTH, _FIRST_PER_TICK)
+        if expected:
+            self._per_tick = min(self._per_tick, max(self._window - expected, _PER_TICK_MIN))
         self._left = self._left % 1.0 + self._per_tick
 
 
@@ -72,6 +88,8 @@ class Admission:
         self.report = report
         self.queue_delays: list[Callable[[], float]] = []
         """For each queue of admitted work: how many seconds its oldest item has waited."""
+        self.expected: list[Callable[[], int]] = []
+        """For each port: how many admitted clients are about to send their first request."""
         self._loop = asyncio.get_running_loop()
         self._rate = AdmissionRate()
         self._waiting: deque[_Waiting] = deque()
@@ -103,7 +121,10 @@ class Admission:
 
     def _tick(self, delay_s: float) -> None:
         waiting, now_s = self._waiting, self._loop.time()
-        self._rate.on_tick(is_behind=delay_s * 1000.0 > limits.ADMISSION_DELAY_MS_MAX)
+        self._rate.on_tick(
+            is_behind=delay_s * 1000.0 > limits.ADMISSION_DELAY_MS_MAX,
+            expected=sum(count() for count in self.expected),
+        )
         self.report.on_delay(max(delay_s, now_s - waiting[0].since_s) if waiting else delay_s)
         while waiting and (now_s - waiting[0].since_s) * 1000.0 > limits.ADMISSION_WAIT_MS_MAX:
             arrival, port, _ = waiting.popleft()

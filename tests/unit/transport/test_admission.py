@@ -31,6 +31,16 @@ def test_the_rate_follows_the_delay_but_never_reaches_zero() -> None:
     assert 0 < sum([admitted(rate, is_behind=True) for _ in range(40)][-4:]) < first / 4
 
 
+def test_clients_whose_work_comes_late_are_admitted_slowly_but_never_stop_others() -> None:
+    """Regression: the rate grew for the 3 s before the first request, and thousands timed out."""
+    rate, by_tick = AdmissionRate(), [0]
+    for _ in range(600):
+        rate.on_tick(is_behind=False, expected=sum(by_tick[-60:]))
+        by_tick.append(sum(1 for _ in iter(rate.take, False)))
+    assert sum(by_tick[:60]) < 300
+    assert sum(by_tick[-60:]) > 1_000
+
+
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_a_connection_is_served_whole_or_costs_no_work(
     new_loop: Callable[[], asyncio.AbstractEventLoop], caplog: pytest.LogCaptureFixture

@@ -12,6 +12,8 @@ NACOS_READ_BUDGET_BYTES = 32 << 10
 """How much gRPC input one iteration of the event loop handles: about a hundred calls."""
 NACOS_PATIENCE_MS = 3_000
 """The clients' timeout for a request. One that has been queued for longer is rejected."""
+NACOS_REDO_MS = 3_000
+"""The time after reconnecting within which a client registers and subscribes again."""
 NACOS_COLD_MS = 60_000
 """For this long after the port has opened, first requests may be slow."""
 NACOS_PYTHON_PAUSE_MS = 1_000

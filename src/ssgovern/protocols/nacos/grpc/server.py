@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -74,6 +75,8 @@ class GrpcPort:
         self.connections: dict[GrpcConnection, None] = {}
         self.of_python: dict[str, dict[GrpcConnection, None]] = {}
         """The connections of Python clients, by their address."""
+        self.expected: OrderedDict[str, float] = OrderedDict()
+        """When each connection without a request yet was opened or set up, by id; oldest first."""
         self._warm_s = self.loop.time() + nacos_limits.NACOS_COLD_MS / 1000.0
         self.is_after_outage = True
         """Whether clients are still returning from a time in which no node served them."""
@@ -82,6 +85,12 @@ class GrpcPort:
     def may_be_slow(self) -> bool:
         """Whether the cluster may need more than a few milliseconds for a request."""
         return self.loop.time() < self._warm_s or self.context.loads.hold.is_active
+
+    def _count_expected(self) -> int:
+        before_s = self.loop.time() - nacos_limits.NACOS_REDO_MS / 1000.0
+        while self.expected and next(iter(self.expected.values())) < before_s:
+            self.expected.popitem(last=False)
+        return len(self.expected)
 
     def inattentive(self) -> Iterator[RefusedClient]:
         """Yield the connected clients that have stopped listening, for `doctor`."""
@@ -109,6 +118,7 @@ class GrpcPort:
             served.start(self._await_end_of_outage())
             served.start(self.moves.rebalance())
             context.admission.queue_delays.append(self.reads.delay_s)
+            context.admission.expected.append(self._count_expected)
             context.loads.before_stop.append(partial(self._hand_over, served))
             yield
 
@@ -169,12 +179,14 @@ class GrpcConnection(TcpConnection):
         runtime = self._grpc.context.backend.runtime
         self._id = f"{runtime.wall_ms()}_{self.address}_{port}_{runtime.random_bytes(4).hex()}"
         self._grpc.connections[self] = None
+        self._grpc.expected[self._id] = self.opened_s
         self._flush()
 
     def on_closed(self) -> None:
         """End the session."""
         grpc = self._grpc
         del grpc.connections[self]
+        grpc.expected.pop(self._id, None)
         grpc.buffered_bytes -= self._counted_bytes
         self._end_session()
 
@@ -306,6 +318,7 @@ class GrpcConnection(TcpConnection):
             if isinstance(begun, bytes) and not self._must_pause():
                 self._respond(call, begun)
                 return
+            self._grpc.expected.pop(self._id, None)
             self._answering[call] = len(message)
             self._answering_bytes += len(message)
             self.port.start(self._answer(call, begun, self.session))
@@ -391,6 +404,8 @@ class GrpcConnection(TcpConnection):
         origin = self.address, payload.client_ip, app, labels.get("module", "")
         self._grpc.moves.on_set_up(self.session, origin)
         self._received_s = self._grpc.loop.time()
+        self._grpc.expected[self._id] = self._received_s
+        self._grpc.expected.move_to_end(self._id)
         if self.session.may_reconnect_twice and labels.get("module") == "config":
             self.session.attention.expect_listening(self._received_s)
         if self.session.is_python:
