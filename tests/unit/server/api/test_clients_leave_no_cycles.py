@@ -74,6 +74,8 @@ def test_a_closed_connection_is_freed_without_the_collector(
     monkeypatch.setattr(holdings, "GRACE_S", 0.01)
 
     async def body(served: Served) -> None:
+        # A library's first use may release an earlier test's node, which is not what is tested.
+        await visit(served)
         gc.collect()
         before = census()
         for _ in range(VISITS):
