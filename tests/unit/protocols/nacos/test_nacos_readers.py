@@ -131,6 +131,7 @@ def test_doctor_names_a_client_that_has_stopped_listening(
 ) -> None:
     """A client that only reads at its start is not named, and neither is one that reacts."""
     monkeypatch.setattr(limits, "NACOS_INATTENTIVE_MS", 0)
+    monkeypatch.setattr(limits, "NACOS_PYTHON_SETTLED_MS", 0)
     python = "Nacos-Python-Client:v3.2.0"
     item = {"dataId": "a.txt", "group": "DEFAULT_GROUP"}
 
