@@ -9,6 +9,7 @@ from dataclasses import replace
 from itertools import pairwise
 
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.browsers import survey_gateways
 from ssgovern.capabilities.rollouts.judging.evidence import has_incoming_calls
 from ssgovern.capabilities.rollouts.model import (
     ALL,
@@ -259,6 +260,7 @@ async def _survey_callers(
     clients = [each.client for each in unable if each.client.client_name != NODE_CLIENT_NAME]
     named = [f"{each.client_name} at {each.address}" for each in clients]
     subscribers = await registry.subscribers(rollout.service, group=rollout.group)
+    await survey_gateways(rollout, store, subscribers.subscribers)
     if (position := subscribers.position) is not None:
         wait_s = limits.ROLLOUT_ACKNOWLEDGED_MS / 1000
         delivery = await registry.await_applied(

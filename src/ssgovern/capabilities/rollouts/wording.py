@@ -291,6 +291,12 @@ _ENDS = {
     "done": Text("the instances of {old} can be stopped", "可以停止 {old} 的实例了"),
     "rolled-back": Text("the instances of {new} can be stopped", "可以停止 {new} 的实例了"),
 }
+_MIXED_PAGE = Text(
+    "If so, a page can get the other version's scripts: use `--sticky`, as"
+    " docs/en/guides/gateway/web-sites.md explains. For an API, `--no-cookie` ends this warning",
+    "如果是这样，页面可能取到另一个版本的脚本：请使用 `--sticky`，"
+    "参见 docs/zh/guides/gateway/web-sites.md。如果它只是 API，可用 `--no-cookie` 消除此警告",
+)
 _WARNINGS = {
     "callers": Text(
         "these callers ignore the steps' percentages, and call a new instance as soon as it is "
@@ -351,6 +357,23 @@ _WARNINGS = {
         "两个版本都没有统计到调用，因此该服务被视为队列消费者。"
         "各步骤的比例不起作用，因为新的消费者一启动就会处理任务。"
         "在统计到调用之前，评判按消费者 span 和错误日志比较各实例",
+    ),
+    "hosts": Text(
+        "the gateway serves this service at several hosts, and its cookie holds for only one. "
+        f"Does a page load scripts from another of them? {_MIXED_PAGE.en}",
+        "网关在多个主机名下提供该服务，而网关的 Cookie 只对一个主机名有效。"
+        f"页面是否从其中另一个主机名加载脚本？{_MIXED_PAGE.zh}",
+    ),
+    "fetched": Text(
+        "the gateway lets other sites fetch from this service (`cors`), and `fetch` gets no "
+        f"cookie. Does a micro-frontend's shell fetch its pages? {_MIXED_PAGE.en}",
+        "网关允许其他站点请求该服务（`cors`），而 `fetch` 得不到网关的 Cookie。"
+        f"是否有微前端的主应用用它获取页面？{_MIXED_PAGE.zh}",
+    ),
+    "key-edited": Text(
+        "an entry of the gateway removes or replaces the header that `--sticky` reads, so its "
+        "requests are not split by user. Choose another key",
+        "一条网关路由删除或替换了 `--sticky` 读取的请求头，因此其请求不会按用户分流。请换一个键",
     ),
     "nameless": Text(
         "these callers have no name, so their SDK does not report their calls: {detail}. "

@@ -1,0 +1,46 @@
+"""Finds the layouts in which a gateway cannot keep a page and its scripts on one version.
+
+A warning names no host or entry, because a rollout's readers may have no right to the gateway.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rules.store import RuleStore, rules_for
+from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.language.model import EntryRule
+
+
+async def survey_gateways(
+    rollout: Rollout, store: RuleStore, subscribers: Sequence[Subscriber]
+) -> None:
+    """Record the warnings about the entries of the gateways that follow a rollout's service."""
+    gateways = sorted({each.service for each in subscribers if "at-gateway" in each.features})
+    if all(each in ("confirm", ALL) for each in rollout.plan.steps):
+        return
+    entries: list[EntryRule] = []
+    for gateway in gateways:
+        stored = await store.read(e for e in await store.listed(gateway) if e.name.kind == "entry")
+        documents = [each.document for each in stored if each.document]
+        for entry in rules_for(gateway, documents, rollout.started_ms // 1000).entries:
+            entries += (each for each in entry.branches if each.forward == rollout.service)
+    if rollout.sticky or rollout.plan.cookie:
+        rollout.cautions |= dict.fromkeys(hazards_of(entries, rollout.sticky), "")
+
+
+def hazards_of(entries: Sequence[EntryRule], sticky: str) -> Iterator[str]:
+    """Yield the keys of the warnings about the entries that lead to one service."""
+    if sticky:
+        source, _, name = sticky.partition(":")
+        header = {"cookie": "cookie", "header": name.lower()}.get(source)
+        edits = (each.request_headers for each in entries)
+        if any(header in (*each.remove, *dict(each.set)) for each in edits):
+            yield "key-edited"
+        return
+    # With and without `www.`, a host is the same site, whose pages use relative links.
+    if len({host.removeprefix("www.") for each in entries for host in each.hosts or ("*",)}) > 1:
+        yield "hosts"
+    if any(each.cors for each in entries):
+        yield "fetched"
