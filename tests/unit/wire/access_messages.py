@@ -91,6 +91,14 @@ _COMMANDS: dict[str, native_pb2.AccessRequest] = {
     "for-backup": native_pb2.AccessRequest(question=native_pb2.AccessQuestion(for_backup=True)),
 }
 OTHERS: dict[str, tuple[MessageType, Message]] = {
+    "update-audited": (MessageType.UPDATE, native_pb2.UpdateRequest(audited=True)),
+    "deregister-audited": (MessageType.DEREGISTER, native_pb2.DeregisterRequest(audited=True)),
+    "access-audited": (MessageType.ACCESS, native_pb2.AccessRequest(audited=True)),
+    "capability-audited": (MessageType.CAPABILITY, native_pb2.CapabilityRequest(audited=True)),
+    "cluster-command-audited": (
+        MessageType.CLUSTER_COMMAND,
+        native_pb2.ClusterCommandRequest(audited=True),
+    ),
     "audit-with-bookkeeping": (MessageType.AUDIT, native_pb2.AuditRequest(bookkeeping=True)),
     "audit-before-a-time": (MessageType.AUDIT, native_pb2.AuditRequest(before_ms=300)),
     **{f"access-{name}": (MessageType.ACCESS, message) for name, message in _COMMANDS.items()},
@@ -118,6 +126,10 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
     "access-sso-user": (
         MessageType.ACCESS,
         native_pb2.AccessResponse(state={"users": [{"name": "ann", "sso": True}]}),
+    ),
+    "audit-with-operation": (
+        MessageType.AUDIT,
+        native_pb2.AuditResponse(entries=[{"operation": "config.purge", "subject": "a/b/c"}]),
     ),
     "access-imported-user": (
         MessageType.ACCESS,

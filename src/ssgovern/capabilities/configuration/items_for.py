@@ -12,13 +12,15 @@ and changes only the secrets that came from there.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 from starlette.types import Scope
 
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
@@ -41,11 +43,12 @@ from ssgovern.sdk.configuration.review import as_published
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigRelease
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.backend import Backend
+from ssgovern.server.api.http.context import HttpPort
 from ssgovern.server.api.http.endpoints.listing import Primaries
-from ssgovern.server.api.http.request import WHO, note_changed
-from ssgovern.server.service.access import INTERNAL, Access, Principal, person_of
-from ssgovern.server.service.audit import Changed
+from ssgovern.server.api.http.request import actor_of
+from ssgovern.server.service.access import INTERNAL, person_of
 from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.guards import Actor, Guard, Permit
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire, reach_to_wire
@@ -59,8 +62,8 @@ if TYPE_CHECKING:
 M = TypeVar("M", bound=Message)
 L = TypeVar("L")
 
-READ, READ_SECRET, PUBLISH = "config-read", "config-read-secret", "config-publish"
-APPROVE = "config-approve"
+READ, READ_SECRET = "config-read", guards.REVEAL.right
+PUBLISH, APPROVE = guards.PUBLISH.right, guards.APPROVE.right
 NEWEST = (1 << 64) - 1
 """A version number higher than any real one."""
 
@@ -70,69 +73,33 @@ _Paged: TypeAlias = (
 _Listing: TypeAlias = _Paged | pb.ListConfigGroupsRequest
 
 
-class HttpPort(Protocol):
-    """The shared state of the HTTP API's or the console's handlers."""
-
-    @property
-    def backend(self) -> Backend:
-        """The node."""
-
-    @property
-    def access(self) -> Access | None:
-        """None if the port has no access control."""
-
-    @property
-    def worker_queue(self) -> WorkerQueue:
-        """Runs long computations."""
-
-
 @dataclass(frozen=True, slots=True)
 class ItemsFor:
     """The items as one caller may use them. Methods raise `SsGovernError`s."""
 
     _backend: Backend
-    _access: Access | None
-    _principal: Principal | None
-    _note: Callable[[str, ServiceKey, Sequence[Changed]], None]
-    """Audits an action."""
+    _actor: Actor
     _on_written: Callable[[ServiceKey, int], None] | None = None
-    _to_read: str = READ
+    _to_read: str | Guard = READ
     _fitness: Fitness | None = None
     """Set for the clients of other registries, which do not wait for a primary as the SDK does."""
     _workers: WorkerQueue | None = None
 
     @classmethod
-    def request(cls, port: HttpPort, scope: Scope, *, with_changes: bool = True) -> ItemsFor:
-        """Act for the caller of the HTTP API or the console.
-
-        The port audits every such request. `with_changes` adds the changed fields to that entry.
-        """
-
-        def note(action: str, _key: ServiceKey, changes: Sequence[Changed]) -> None:
-            if with_changes and action != "read-secret":
-                note_changed(scope, changes)
-
-        return cls(port.backend, port.access, scope.get(WHO), note, _workers=port.worker_queue)
+    def request(cls, port: HttpPort, scope: Scope) -> ItemsFor:
+        """Act for the caller of the HTTP API or the console."""
+        return cls(port.backend, actor_of(port.access, scope), _workers=port.worker_queue)
 
     @classmethod
-    def client(cls, context: ProtocolContext, caller: Caller) -> ItemsFor:
-        """Act for a client of another registry. Reads of the node's cache include its writes."""
+    def client(cls, context: ProtocolContext, caller: Caller, operation: str = "") -> ItemsFor:
+        """Act for a client of another registry. Reads of the node's cache include its writes.
 
-        def note(action: str, key: ServiceKey, changes: Sequence[Changed]) -> None:
-            context.audit.note(*caller, context.name, action, str(key), changes=changes)
+        `operation` is audited instead, if an item only stores something of the protocol's own.
+        """
+        actor, backend = context.actor(caller, operation), context.backend
+        return cls(backend, actor, context.item_cache.note_write, READ, backend.fitness)
 
-        on_written = context.item_cache.note_write
-        return cls(
-            context.backend,
-            context.access,
-            caller.principal,
-            note,
-            on_written,
-            READ,
-            context.backend.fitness,
-        )
-
-    def reading_with(self, action: str) -> ItemsFor:
+    def reading_with(self, action: str | Guard) -> ItemsFor:
         """Read with another right than `config-read`, such as a publisher's look at an item."""
         return replace(self, _to_read=action)
 
@@ -141,14 +108,16 @@ class ItemsFor:
 
         Apply each caller's rights before showing it the result.
         """
-        return replace(self, _access=None)
+        return replace(self, _actor=self._actor._replace(access=None))
 
     # --- rights ----------------------------------------------------------------------------
 
-    def check(self, action: str, key: ServiceKey) -> None:
-        """Raise unless the caller has a right to an item."""
-        if self._access is not None:
-            self._access.check(self._principal, action, *key)
+    def check(self, action: str | Guard, key: ServiceKey) -> None:
+        """Raise unless the caller has a right to an item, or would pass a guard."""
+        if isinstance(action, Guard):
+            action.check(self._actor, key)
+        else:
+            self._actor.check(action, key)
 
     def check_read(self, key: ServiceKey) -> None:
         """Raise unless the caller may read an item."""
@@ -156,37 +125,42 @@ class ItemsFor:
 
     def allows(self, action: str, key: ServiceKey) -> bool:
         """Whether the caller has a right to an item."""
-        return self._access is None or self._access.allows(self._principal, action, key)
+        return self._actor.allows(action, key)
 
     def reach(self, namespace: str) -> Reach | None:
         """Return the items that the caller may list, or None for all. Raises if there are none."""
-        if self._access is None:
+        if self._actor.access is None:
             return None
-        return self._access.reach(self._principal, self._to_read, namespace=namespace)
+        return self._actor.access.reach(
+            self._actor.principal, self._read_right, namespace=namespace
+        )
 
-    def check_secret(self, key: ServiceKey, labels: Container[str] = ()) -> None:
+    def check_secret(self, key: ServiceKey, labels: Container[str] = ()) -> Permit:
         """Raise unless the caller may read the content of a secret version with these labels."""
-        self.check(READ if self._is_from_nacos and FROM_NACOS_LABEL in labels else READ_SECRET, key)
+        is_own = self._is_from_nacos and FROM_NACOS_LABEL in labels
+        return guards.REVEAL.admit(self._actor, key, right=READ if is_own else "")
 
     def admit_to_secret(self, key: ServiceKey, labels: Container[str] = ()) -> None:
         """Raise unless the caller may read a secret item's content, and audit that it does."""
-        if self._access is not None:
-            self.check_secret(key, labels)
-            if self._fitness is not None and self._access.enforced:
+        if self._actor.access is not None:
+            permit = self.check_secret(key, labels)
+            if self._fitness is not None and self._actor.access.enforced:
                 most_s = self._backend.services[CONFIG].secrets_unfit_s
                 if self._fitness.unfit_s > most_s:
                     raise UnavailableError(
                         f"this node may have missed revoked rights for over {most_s} s"
                         " (config.secrets_unfit_s), so it serves no secrets: ask another"
                     )
-            self._note("read-secret", key, ())
+            permit.end()
 
     def restrict(self, request: _Listing) -> None:
         """Make the primaries leave out of a listing the items that the caller may not read."""
         if isinstance(request, pb.ListConfigRequest) and claim_on(request.prefix) is not None:
             # The right to a service can imply the right to such items, for example to its rules.
             first = ServiceKey(request.namespace, request.group, request.prefix)
-            if self._access is None or self._access.implies(self._principal, self._to_read, first):
+            if self._actor.access is None or self._actor.access.implies(
+                self._actor.principal, self._read_right, first
+            ):
                 return
         namespace = "" if isinstance(request, pb.CountConfigRequest) else request.namespace
         if (reach := self.reach(namespace)) is not None:
@@ -205,7 +179,8 @@ class ItemsFor:
         content is left out unless `reveal` is set.
         """
         request = pb.ReadConfigRequest(item=key_to_wire(key), version=number, before=before)
-        response = await self._ask(self._to_read, key, "read", request, pb.ReadConfigResponse)
+        self.check_read(key)
+        response = await self._ask(key, "read", request, pb.ReadConfigResponse)
         for each in response.versions:
             if each.secret and reveal and not (each.deleted or before):
                 self._reveal(key, each)
@@ -251,7 +226,8 @@ class ItemsFor:
     async def proposal(self, key: ServiceKey, number: int) -> pb.ConfigProposal:
         """Return a proposal with its content, if that is not secret. Raises NotFoundError."""
         request = pb.ReadConfigProposalRequest(item=key_to_wire(key), proposal=number)
-        found = await self._ask(self._to_read, key, "proposal", request, pb.ConfigProposal)
+        self.check_read(key)
+        found = await self._ask(key, "proposal", request, pb.ConfigProposal)
         if found.version.secret:
             found.version.CopyFrom(without_content(found.version))
         return found
@@ -287,7 +263,7 @@ class ItemsFor:
             self._backend.runtime.wall_ms() / 1000,
         )
         return await review(
-            ReviewContext(registry, self.allows, self._author, self._workers, now_s), request
+            ReviewContext(registry, self.allows, self._actor.name, self._workers, now_s), request
         )
 
     async def warnings(
@@ -323,16 +299,15 @@ class ItemsFor:
         read, if the calling code has just seen the newest version. Repeating a request is harmless,
         but its result then says `unchanged`; turn `repeatable` off if that must mean a lost race.
         """
-        request = await self._request(key, version, secret, was_secret, force=force)
-        if if_version is not None:
-            request.if_version = if_version
-        response = await self._ask(
-            PUBLISH, key, "publish", request, pb.PublishConfigResponse, repeatable=repeatable
-        )
-        if not response.unchanged:
-            action = "delete" if version.deleted else "publish"
-            self._on_changed(action if response.version.version else "propose", key, response)
-        return response
+        with guards.of_version(version).admit(self._actor, key) as permit:
+            request = await self._request(key, version, secret, was_secret, force=force)
+            if if_version is not None:
+                request.if_version = if_version
+            response = await self._ask(
+                key, "publish", request, pb.PublishConfigResponse, repeatable=repeatable
+            )
+            guards.on_published(permit, response)
+            return self._on_changed(permit, key, response)
 
     async def publish_or_text(
         self,
@@ -366,53 +341,57 @@ class ItemsFor:
         force: bool = False,
     ) -> pb.PublishConfigResponse:
         """Raise InvalidArgumentError if `publish` would reject a version."""
+        self.check(guards.of_version(version), key)
         request = await self._request(key, version, secret, None, force=force)
-        return await self._ask(PUBLISH, key, "check", request, pb.PublishConfigResponse)
+        return await self._ask(key, "check", request, pb.PublishConfigResponse)
 
     async def decide(
         self, key: ServiceKey, number: int, *, approve: bool, comment: str = ""
     ) -> pb.PublishConfigResponse:
         """Approve or refuse another person's proposal, or withdraw the caller's own."""
-        right = APPROVE
-        if not approve and not self.allows(APPROVE, key) and self.allows(READ, key):
-            proposed = (await self.proposal(key, number)).version
-            right = READ if person_of(proposed.author) == person_of(self._author) else APPROVE
+        is_own = False
+        if not approve and not self.allows(APPROVE, key):
+            with suppress(NotFoundError):
+                proposed = (await self.unrestricted().proposal(key, number)).version
+                is_own = person_of(proposed.author) == person_of(self._actor.name)
         request = pb.DecideConfigRequest(
             item=key_to_wire(key),
             proposal=number,
             refused=not approve,
             comment=comment,
-            author=self._author,
+            author=self._actor.name,
         )
-        response = await self._ask(
-            right, key, "decide", request, pb.PublishConfigResponse, repeatable=approve
-        )
-        self._on_changed("approve" if approve else "refuse", key, response)
-        return response
+        with guards.admit_decision(self._actor, key, approve=approve, is_own=is_own) as permit:
+            response = await self._ask(
+                key, "decide", request, pb.PublishConfigResponse, repeatable=approve
+            )
+            return self._on_changed(permit, key, response)
 
     async def purge(self, key: ServiceKey, before: int) -> pb.PurgeConfigResponse:
         """Drop an item's old versions, as `Configuration.purge` does."""
         request = pb.ConfigPurged(item=key_to_wire(key), before=before)
-        response = await self._ask("admin", key, "purge", request, pb.PurgeConfigResponse)
-        self._note("purge", key, purge_changes(response))
+        with guards.PURGE.admit(self._actor, key) as permit:
+            response = await self._ask(key, "purge", request, pb.PurgeConfigResponse)
+            permit.changes = purge_changes(response)
         return response
 
     async def release(self, key: ServiceKey, wanted: Mapping[str, ToRelease]) -> ConfigRelease:
         """Publish items atomically, as the release `key`. This seals the versions in `wanted`."""
-        for name in (key.service, *wanted):
-            self.check(PUBLISH, key._replace(service=name))
-        for name, each in wanted.items():
-            each.version.credential = self._credential
-            await self._maybe_seal(key._replace(service=name), each.version, None)
-        raw = await self._raw(key.namespace)
-        made = await raw.release_versions(key.service, wanted, group=key.group, author=self._author)
-        changes = [(each.item, str(each.before), str(each.version)) for each in made.members]
-        self._note("release", key, changes)
+        with guards.RELEASE.admit(self._actor, key) as permit:
+            for name, each in wanted.items():
+                self.check(guards.RELEASE, item := key._replace(service=name))
+                each.version.credential = self._credential
+                await self._maybe_seal(item, each.version, None)
+            raw = await self._raw(key.namespace)
+            made = await raw.release_versions(
+                key.service, wanted, group=key.group, author=self._actor.name
+            )
+            permit.changes = [(it.item, str(it.before), str(it.version)) for it in made.members]
         return made
 
     async def roll_back(self, key: ServiceKey, release: str, comment: str) -> ConfigRelease:
         """Undo a release, as the new release `key`."""
-        self.check(PUBLISH, key)
+        self.check(guards.RELEASE, key)
         before = await self.unrestricted().released(key._replace(service=release))
         return await self.release(key, rolled_back(before, comment))
 
@@ -425,12 +404,11 @@ class ItemsFor:
         *,
         force: bool,
     ) -> pb.PublishConfigRequest:
-        self.check(PUBLISH, key)
         check_size(version.content)
         request = pb.PublishConfigRequest(
             item=key_to_wire(key), version=version, secret=secret, force=force
         )
-        request.version.author, request.version.credential = self._author, self._credential
+        request.version.author, request.version.credential = self._actor.name, self._credential
         if self._is_from_nacos:
             await self._keep_from_nacos(key, request.version)
             if (guarded := key.service.removesuffix(SCHEMA)) not in ("", key.service):
@@ -457,15 +435,18 @@ class ItemsFor:
         if version.deleted or version.restores:
             return
         if secret is None:
-            newest = (await self.reading_with(PUBLISH).latest(key)).versions
+            newest = (await self.unrestricted().latest(key)).versions
             secret = bool(newest) and newest[0].secret
         if secret:
             self._keys.seal(topic_of(CONFIG, key), version)
 
-    def _on_changed(self, action: str, key: ServiceKey, response: pb.PublishConfigResponse) -> None:
-        self._note(action, key, [(each.name, each.before, each.after) for each in response.changes])
+    def _on_changed(
+        self, permit: Permit, key: ServiceKey, response: pb.PublishConfigResponse
+    ) -> pb.PublishConfigResponse:
+        permit.changes = [(each.name, each.before, each.after) for each in response.changes]
         if self._on_written is not None and response.version.version and not response.unchanged:
             self._on_written(key, response.revision)
+        return response
 
     # --- the node --------------------------------------------------------------------------
 
@@ -476,17 +457,17 @@ class ItemsFor:
         return self._backend.cluster_client
 
     @property
+    def _read_right(self) -> str:
+        return self._to_read.right if isinstance(self._to_read, Guard) else self._to_read
+
+    @property
     def _is_from_nacos(self) -> bool:
-        caller = None if self._access is None else self._principal
+        caller = None if self._actor.access is None else self._actor.principal
         return caller is not None and caller.is_from_nacos
 
     @property
-    def _author(self) -> str:
-        return "" if self._principal is None else self._principal.name
-
-    @property
     def _credential(self) -> str:
-        caller = None if self._access is None else self._principal
+        caller = None if self._actor.access is None else self._actor.principal
         return "" if caller is None or caller.credential == INTERNAL else caller.credential
 
     @property
@@ -499,7 +480,6 @@ class ItemsFor:
 
     async def _ask(
         self,
-        right: str,
         key: ServiceKey,
         operation: str,
         request: Message,
@@ -507,7 +487,6 @@ class ItemsFor:
         *,
         repeatable: bool = True,
     ) -> M:
-        self.check(right, key)
         return await self._cluster.call(
             MessageType.CAPABILITY,
             request_to(CONFIG, operation, request),

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import demanding
+from ssgovern.capabilities.configuration import demanding, guards
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
@@ -31,6 +31,7 @@ from ssgovern.model.topics import SCHEMA, split_group, topic_of
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.guards import GUARDED, Permit
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -55,39 +56,25 @@ def add_changes(response: pb.PublishConfigResponse, changes: Iterable[Changed]) 
 
 
 def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
-    _validated(call, call.request, _propose)
+    name = key_from_wire(call.request.item)
+    permit = call.permit = guards.of_version(call.request.version).admit(call.actor, name)
 
+    def answer(had_trial: bool, proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
+        response = published(proposal, outcome)
+        response.may_warn = had_trial or may_warn(name, response.version)
+        guards.on_published(permit, response)
+        permit.changes = partial(call.service.changes_of, name, outcome)
+        if call.is_node and not response.unchanged:
+            add_changes(response, permit.changes())
+        return response
 
-def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) -> None:
-    request, service = call.request, call.service
-    name = draft.location.name
-    target = "/".join(name)
-    action = "delete" if request.version.deleted else "publish"
-    accepted_as = "propose" if service.is_protected(name) and not request.approved else action
-    answer = partial(_answer_publish, call, name, target, accepted_as, draft.has_trial)
-    call.propose(partial(service.publish, request, draft), answer, target, action=action)
-    # The log entry has its own copy of the content, so free the request now instead of holding it
-    # until the commit.
-    del call.request
+    def propose(_call: NativeRequest[Any], draft: VersionDraft) -> None:
+        publish = partial(call.service.publish, call.request, draft)
+        call.propose(publish, partial(answer, draft.has_trial))
+        # The log entry has its own copy of the content, so do not hold it until the commit.
+        del call.request
 
-
-def _answer_publish(
-    call: NativeRequest[pb.PublishConfigRequest],
-    name: ServiceKey,
-    target: str,
-    action: str,
-    had_trial: bool,
-    proposal: Proposal,
-    outcome: Outcome,
-) -> pb.PublishConfigResponse:
-    response = published(proposal, outcome)
-    response.may_warn = had_trial or may_warn(name, response.version)
-    if not outcome.instance_revision:
-        changes = partial(call.service.changes_of, name, outcome)
-        call.note(target, action=action, changes=changes)
-        if call.is_node:
-            add_changes(response, changes())
-    return response
+    _validated(call, call.request, propose)
 
 
 def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:
@@ -193,30 +180,25 @@ async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> No
 def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
     """Approve or refuse another person's proposal, or withdraw the caller's own."""
     request = call.request
-    item = request.item
-    target = f"{item.namespace}/{item.group}/{item.service}"
-    action = "refuse" if request.refused else "approve"
+    item, author = request.item, request.author if call.is_node else call.name
+    is_own = call.service.has_proposed(request, author)
+    permit = call.permit = guards.admit_decision(
+        call.actor, key_from_wire(item), approve=not request.refused, is_own=is_own
+    )
 
     def answer(proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
         response = published(proposal, outcome)
-        if not outcome.instance_revision:
+        permit.has_effect = not response.unchanged
+        if permit.has_effect:
             changes = [("proposal", str(request.proposal), ""), ("comment", "", request.comment)]
             if not request.refused:
                 changes = [*changes[:1], *call.service.changes_of(key_from_wire(item), outcome)]
-            call.note(target, action=action, changes=changes)
+            permit.changes = changes
             if call.is_node:
                 add_changes(response, changes)
         return response
 
-    author = request.author if call.is_node else call.name
-    if not (request.refused and call.service.has_proposed(request, author)):
-        try:
-            call.check("config-approve", key_from_wire(item))
-        except PermissionDeniedError as error:
-            call.note(target, action=action, error=error)
-            raise
-    decide = partial(call.service.decide, request, author)
-    propose = partial(call.propose, decide, answer, target, action=action)
+    propose = partial(call.propose, partial(call.service.decide, request, author), answer)
     if not request.refused and claim_on(item.service) is not None:
         # A proposal that is not pending may have been approved by an earlier try of this request.
         wanted = pb.ReadConfigProposalRequest(item=item, proposal=request.proposal)
@@ -264,19 +246,20 @@ def _reveal_or_mask(
         return
     if requested:
         key = key_from_wire(item)
-        call.check("config-read-secret", key)
-        call.service.keys.open(topic_of(CONFIG, key), version)
+        with guards.REVEAL.admit(call.actor, key):
+            call.service.keys.open(topic_of(CONFIG, key), version)
     else:
         version.CopyFrom(without_content(version))
 
 
 def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
     """Re-encrypt one batch of versions, and reply once it is committed."""
+    permit = call.permit = guards.ROTATE_KEY.admit(call.actor)
     if not call.try_admit():
         return
     found = call.service.next_resealing(call.request)
     if found is None:
-        call.note("")
+        permit.end()
         call.reply(pb.RotateConfigKeyResponse())
         return
     answer = pb.RotateConfigKeyResponse(
@@ -284,21 +267,20 @@ def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
         versions=len(found.resealed.versions) + len(found.resealed.proposals),
         next_page_token=str(found.shard),
     )
-    call.propose(
-        lambda waiter: call.service.reseal(found, waiter), lambda _proposal, _outcome: answer, ""
-    )
+    permit.has_effect = False
+    call.propose(partial(call.service.reseal, found), lambda _proposal, _outcome: answer)
 
 
 def _purge(call: NativeRequest[pb.ConfigPurged]) -> None:
     request = call.request
-    target = _audit_target(request.item)
+    permit = call.permit = guards.PURGE.admit(call.actor, key_from_wire(request.item))
 
     def answer(_proposal: Proposal, outcome: Outcome) -> pb.PurgeConfigResponse:
         response = pb.PurgeConfigResponse.FromString(outcome.encoded)
-        call.note(target, changes=purge_changes(response))
+        permit.changes = purge_changes(response)
         return response
 
-    call.propose(partial(call.service.purge, request), answer, target)
+    call.propose(partial(call.service.purge, request), answer)
 
 
 def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
@@ -339,12 +321,7 @@ def _groups(call: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
 
 
 def _item(
-    request: pb.PublishConfigRequest
-    | pb.ReadConfigRequest
-    | pb.ReadConfigProposalRequest
-    | pb.DecideConfigRequest
-    | pb.ConfigSettled
-    | pb.ConfigPurged,
+    request: pb.PublishConfigRequest | pb.ReadConfigRequest | pb.ReadConfigProposalRequest,
 ) -> model_pb2.ServiceKey:
     return request.item
 
@@ -361,95 +338,65 @@ def step_response(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigRespo
     )
 
 
+def _admit_step(call: NativeRequest[Any], key: model_pb2.ServiceKey) -> Permit:
+    """Pass the guard for a step of a release. Only the deciding step has an effect."""
+    permit = call.permit = guards.RELEASE.admit(call.actor, key_from_wire(key))
+    permit.has_effect = False
+    return permit
+
+
 def _begin(call: NativeRequest[pb.ConfigBegun]) -> None:
-    request = call.request
-    call.propose(
-        lambda waiter: call.service.releases.begin(request, waiter),
-        step_response,
-        _audit_target(request.release),
-    )
+    _admit_step(call, call.request.release)
+    call.propose(partial(call.service.releases.begin, call.request), step_response)
 
 
 def _prepare(call: NativeRequest[pb.PrepareConfigRequest]) -> None:
-    request = call.request
-
     def propose(_call: NativeRequest[Any], draft: VersionDraft) -> None:
-        call.propose(
-            lambda waiter: call.service.prepare(request, draft, waiter),
-            step_response,
-            _audit_target(request.publish.item),
-        )
+        call.propose(partial(call.service.prepare, call.request, draft), step_response)
 
-    _validated(call, request.publish, propose)
+    _admit_step(call, call.request.publish.item)
+    _validated(call, call.request.publish, propose)
 
 
 def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
     request = call.request
-    target = _audit_target(request.release)
+    permit = _admit_step(call, request.release)
+    permit.has_effect = bool(request.members)
+    permit.detail = ", ".join(f"{each.item} version {each.version}" for each in request.members)
     author = request.author if call.is_node else call.name
-
-    def answer(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
-        if request.members:
-            items = ", ".join(f"{each.item} version {each.version}" for each in request.members)
-            call.note(target, action="release", detail=items)
-        return step_response(proposal, outcome)
-
-    call.propose(
-        lambda waiter: call.service.releases.decide(request, author, waiter),
-        answer,
-        target,
-        action="release",
-    )
+    call.propose(partial(call.service.releases.decide, request, author), step_response)
 
 
 def _settle(call: NativeRequest[pb.ConfigSettled]) -> None:
-    request = call.request
-    call.propose(
-        lambda waiter: call.service.releases.settle(request, waiter),
-        step_response,
-        _audit_target(request.item),
-    )
+    _admit_step(call, call.request.item)
+    call.propose(partial(call.service.releases.settle, call.request), step_response)
 
 
 def _read_release(call: NativeRequest[pb.ReadConfigReleaseRequest]) -> None:
     call.reply(call.service.releases.read(call.request))
 
 
-def _release(
-    request: pb.ConfigBegun | pb.ConfigReleaseDecided | pb.ReadConfigReleaseRequest,
-) -> model_pb2.ServiceKey:
-    return request.release
-
-
-def _audit_target(key: model_pb2.ServiceKey) -> str:
-    return f"{key.namespace}/{key.group}/{key.service}"
-
-
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "publish": NativeOperation(pb.PublishConfigRequest, _publish, "config-publish", _item),
+    "publish": NativeOperation(pb.PublishConfigRequest, _publish, GUARDED),
     # A dry run of "publish": it only validates.
-    "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),
+    "check": NativeOperation(pb.PublishConfigRequest, _check, guards.PUBLISH.right, _item),
     # It needs the right to read or to publish each item, which the handler checks.
     "review": NativeOperation(pb.ReviewConfigRequest, _review, ""),
     "read": NativeOperation(pb.ReadConfigRequest, _read, "config-read", _item),
     "proposals": NativeOperation(pb.ConfigProposalsRequest, _proposals, "config-read"),
     "proposal": NativeOperation(pb.ReadConfigProposalRequest, _proposal, "config-read", _item),
-    "decide": NativeOperation(pb.DecideConfigRequest, _decide, "config-read", _item),
-    "purge": NativeOperation(pb.ConfigPurged, _purge, "admin", _item),
-    "rotate_key": NativeOperation(pb.RotateConfigKeyRequest, _rotate, "admin"),
+    "decide": NativeOperation(pb.DecideConfigRequest, _decide, GUARDED),
+    "purge": NativeOperation(pb.ConfigPurged, _purge, GUARDED),
+    "rotate_key": NativeOperation(pb.RotateConfigKeyRequest, _rotate, GUARDED),
     "list": NativeOperation(pb.ListConfigRequest, _list, "config-read", _claimed_prefix),
     "find": NativeOperation(pb.FindConfigRequest, _find, "config-read"),
     "count": NativeOperation(pb.CountConfigRequest, _count, "config-read"),
     "groups": NativeOperation(pb.ListConfigGroupsRequest, _groups, "config-read"),
-    "begin_release": NativeOperation(pb.ConfigBegun, _begin, "config-publish", _release),
-    "prepare_release": NativeOperation(
-        pb.PrepareConfigRequest, _prepare, "config-publish", lambda request: request.publish.item
-    ),
-    "decide_release": NativeOperation(
-        pb.ConfigReleaseDecided, _decide_release, "config-publish", _release
-    ),
-    "settle_release": NativeOperation(pb.ConfigSettled, _settle, "config-publish", _item),
+    "begin_release": NativeOperation(pb.ConfigBegun, _begin, GUARDED),
+    "prepare_release": NativeOperation(pb.PrepareConfigRequest, _prepare, GUARDED),
+    "decide_release": NativeOperation(pb.ConfigReleaseDecided, _decide_release, GUARDED),
+    "settle_release": NativeOperation(pb.ConfigSettled, _settle, GUARDED),
     "read_release": NativeOperation(
-        pb.ReadConfigReleaseRequest, _read_release, "config-read", _release
+        pb.ReadConfigReleaseRequest, _read_release, "config-read", lambda it: it.release
     ),
 }

@@ -26,6 +26,7 @@ from ssgovern.server.api.http.operation import (
     SERVICE,
     Operation,
 )
+from ssgovern.server.service.node_guards import DEREGISTER, DRAIN, REGISTER, UPDATE
 
 _REGISTERING = (
     *CHANGING,
@@ -115,7 +116,7 @@ OPERATIONS = (
         writes.register,
         errors=_REGISTERING,
         method="PUT",
-        action="register",
+        guards=(REGISTER,),
         body=parameters.InstanceAsk,
         headers=("Lease", "If-Match", "If-None-Match"),
         made=True,
@@ -129,7 +130,7 @@ OPERATIONS = (
         writes.register_new,
         errors=_REGISTERING,
         method="POST",
-        action="register",
+        guards=(REGISTER,),
         body=parameters.NewInstanceAsk,
         headers=("Lease", "If-None-Match"),
         made=True,
@@ -143,8 +144,7 @@ OPERATIONS = (
         writes.update,
         errors=CHANGING_ONE,
         method="PATCH",
-        action="write",
-        action_as_owner="register",
+        guards=(UPDATE,),
         body=parameters.PatchAsk,
         headers=("Lease", "If-Match"),
         tagged=True,
@@ -157,8 +157,7 @@ OPERATIONS = (
         writes.deregister,
         errors=CHANGING_ONE,
         method="DELETE",
-        action="write",
-        action_as_owner="register",
+        guards=(DEREGISTER,),
         headers=("Lease", "If-Match"),
     ),
     Operation(
@@ -170,8 +169,7 @@ OPERATIONS = (
         draining.drain,
         errors=CHANGING_ONE,
         method="POST",
-        action="write",
-        action_as_owner="register",
+        guards=(DRAIN,),
         body=parameters.DrainAsk,
         headers=("Lease", "If-Match"),
     ),

@@ -5,16 +5,15 @@ from __future__ import annotations
 from starlette.types import Scope
 
 from ssgovern import limits as core_limits
-from ssgovern.capabilities.configuration.items_for import HttpPort, ItemsFor
-from ssgovern.capabilities.rollouts import bodies, limits, wording
+from ssgovern.capabilities.rollouts import bodies, guards, limits, wording
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.operations import RolloutOperations
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.answers import Answer
-from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.context import ApiContext, HttpPort
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, SERVICE, Operation
-from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.server.api.http.request import ApiRequest, actor_of, note_changed
 
 _GROUP = f"{PREFIX}/namespaces/{{namespace}}/rollouts/{{group}}"
 _STEERING = (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT)
@@ -23,9 +22,7 @@ _ANSWER_MS = limits.ROLLOUT_START_MS + core_limits.HTTP_REQUEST_MS
 
 def operations_for(port: HttpPort, scope: Scope) -> RolloutOperations:
     """Return the operations of the caller of the HTTP API or the console."""
-    who = scope.get(WHO)
-    check = ItemsFor.request(port, scope).check
-    return RolloutOperations(port.backend.services["rollouts"], who.name if who else "", check)
+    return RolloutOperations(port.backend.services["rollouts"], actor_of(port.access, scope))
 
 
 def _key(request: ApiRequest) -> ServiceKey:
@@ -80,7 +77,7 @@ OPERATIONS = (
         _start,
         errors=(*_STEERING, ErrorCode.UNSUPPORTED_TYPE),
         method="POST",
-        action="config-publish",
+        guards=(guards.START,),
         body=bodies.ServiceRolloutAsk,
         anywhere=True,
     ),
@@ -110,7 +107,7 @@ OPERATIONS = (
         _command,
         errors=_STEERING,
         method="POST",
-        action="config-publish",
+        guards=tuple(guards.OF_COMMANDS.values()),
         body=bodies.ServiceCommandAsk,
         anywhere=True,
     ),
@@ -122,7 +119,7 @@ OPERATIONS = (
         _command,
         errors=_STEERING,
         method="POST",
-        action="config-approve",
+        guards=(guards.OF_COMMANDS["approve"],),
         body=bodies.RolloutApprovalAsk,
         anywhere=True,
     ),

@@ -7,12 +7,12 @@ from typing import Any
 
 from pydantic import BaseModel
 
-from ssgovern.capabilities.rollouts import bodies, wording
+from ssgovern.capabilities.rollouts import bodies
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.operations import RolloutOperations
-from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.server.service.guards import GUARDED
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 
@@ -20,45 +20,29 @@ _Call = NativeRequest[pb.RolloutRequest]
 _Run = Callable[[RolloutOperations, ServiceKey, _Call], Awaitable[BaseModel]]
 
 
-async def _audited(
-    call: _Call, key: ServiceKey, action: str, change: Awaitable[Rollout]
-) -> Rollout:
-    try:
-        rollout = await change
-    except PermissionDeniedError as error:
-        call.note("/".join(key), action=action, error=error)
-        raise
-    detail = rollout.admitted[-1] if action == "admit" else wording.title(rollout)
-    call.note("/".join(key), action=action, detail=detail)
-    return rollout
-
-
 def _start(do: RolloutOperations, key: ServiceKey, call: _Call) -> Awaitable[Rollout]:
-    return _audited(
-        call, key, "start", do.start(key, bodies.parsed(bodies.RolloutAsk, call.request.body_json))
-    )
+    return do.start(key, bodies.parsed(bodies.RolloutAsk, call.request.body_json))
 
 
 def _command(do: RolloutOperations, key: ServiceKey, call: _Call) -> Awaitable[Rollout]:
-    asked = bodies.parsed(bodies.RolloutCommandAsk, call.request.body_json)
-    return _audited(call, key, asked.command.removesuffix("-all"), do.command(key, asked))
+    return do.command(key, bodies.parsed(bodies.RolloutCommandAsk, call.request.body_json))
 
 
-def _operation(run: _Run) -> NativeOperation[pb.RolloutRequest]:
+def _operation(run: _Run, action: str = "read") -> NativeOperation[pb.RolloutRequest]:
     def handle(call: _Call) -> None:
-        operations = RolloutOperations(call.service, call.name, call.check)
+        operations = RolloutOperations(call.service, call.actor)
 
         def reply(answer: BaseModel) -> None:
             call.reply(pb.RolloutResponse(body_json=answer.model_dump_json().encode()))
 
         call.wait(lambda: run(operations, key_from_wire(call.request.service), call), then=reply)
 
-    return NativeOperation(pb.RolloutRequest, handle, "read")
+    return NativeOperation(pb.RolloutRequest, handle, action)
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "start": _operation(_start),
-    "command": _operation(_command),
+    "start": _operation(_start, GUARDED),
+    "command": _operation(_command, GUARDED),
     "newest": _operation(lambda do, key, _: do.newest(key)),
     "history": _operation(lambda do, key, _: do.history(key)),
     "recent": _operation(lambda do, key, call: do.recent(key.namespace, call.reach_of("read"))),

@@ -11,7 +11,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from ssgovern.capabilities.rollouts import bodies, limits, starting
+from ssgovern.capabilities.configuration.guards import APPROVE
+from ssgovern.capabilities.rollouts import bodies, guards, limits, starting, wording
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.service import RolloutService
@@ -25,6 +26,7 @@ from ssgovern.errors import (
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.server.service.access import person_of
+from ssgovern.server.service.guards import Actor, Guard
 from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 
 _WRITE_TRIES = 5
@@ -33,15 +35,13 @@ _POLL_S = 0.2
 
 
 class RolloutOperations:
-    """The operations of one caller. `check` raises unless the caller has a right."""
+    """The operations of one caller."""
 
-    def __init__(
-        self, service: RolloutService, caller: str, check: Callable[[str, ServiceKey], None]
-    ) -> None:
+    def __init__(self, service: RolloutService, actor: Actor) -> None:
         self._service = service
         self._ledger = service.ledger
-        self._caller = caller
-        self._check = check
+        self._actor = actor
+        self._caller = actor.name
 
     async def newest(self, key: ServiceKey) -> Rollout:
         """Return a service's newest rollout. Raises NotFoundError."""
@@ -69,17 +69,20 @@ class RolloutOperations:
         If the last rollout has the same plan and is running, or has promoted this version, return
         that one.
         """
-        return await self._stored(partial(self._start, key, asked))
+        with guards.START.admit(self._actor, key, right="read") as permit:
+            rollout = await self._stored(partial(self._start, key, asked))
+            permit.detail = wording.title(rollout)
+        return rollout
 
     async def _start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> StoredRollout:
         service, plan = self._service, starting.completed(asked)
         found = await self._read(key)
         check_service(key.service)
-        self._check("config-publish", _item_of(key, plan))
+        guards.START.check(self._actor, _item_of(key, plan))
         if not plan.config:
-            self._check("write", key)
+            self._actor.check("write", key)
         for other in filter(None, (each.rpartition("/")[0] for each in plan.fail_on)):
-            self._check("read", key._replace(service=other))
+            self._actor.check("read", key._replace(service=other))
         if service.registry.placement.apply_version < APPLY_VERSION_WITH_MARKS:
             raise UnsupportedTypeError("some nodes are too old to run rollouts: upgrade all nodes")
         last = None if found is None else found.rollout
@@ -129,10 +132,11 @@ class RolloutOperations:
 
     async def command(self, key: ServiceKey, asked: bodies.RolloutCommandAsk) -> Rollout:
         """Apply a command. The driver carries it out within a second."""
+        guard = guards.OF_COMMANDS[asked.command.removesuffix("-all")]
 
         async def obey() -> StoredRollout:
             found = await self._newest(key)
-            self._check_command(found.rollout, asked)
+            self._check_command(guard, found.rollout, asked)
             now_ms = self._service.runtime.wall_ms()
             if asked.command == "admit":
                 self._check_upgraded("admit a version")
@@ -141,7 +145,11 @@ class RolloutOperations:
                 machine.obey(found.rollout, asked.command, self._caller, now_ms)
             return found
 
-        return await self._stored(obey)
+        with guard.admit(self._actor, key, right="read") as permit:
+            rollout = await self._stored(obey)
+            is_admitted = asked.command == "admit"
+            permit.detail = rollout.admitted[-1] if is_admitted else wording.title(rollout)
+        return rollout
 
     async def _stored(self, change: Callable[[], Awaitable[StoredRollout]]) -> Rollout:
         """Store the result of a change, which is made again if the driver has written meanwhile."""
@@ -161,17 +169,16 @@ class RolloutOperations:
         if self._service.registry.placement.apply_version < APPLY_VERSION_WITH_SIGNS:
             raise UnsupportedTypeError(f"not every node can {what} yet: upgrade all")
 
-    def _check_command(self, rollout: Rollout, asked: bodies.RolloutCommandAsk) -> None:
+    def _check_command(
+        self, guard: Guard, rollout: Rollout, asked: bodies.RolloutCommandAsk
+    ) -> None:
         is_approval = asked.command == "approve"
         item = _item_of(rollout.key, rollout.plan)
         if asked.command == "admit":
             item = _item_of(rollout.key, RolloutPlan())
-            self._check("write", rollout.key)
-        try:
-            self._check("config-approve" if is_approval else "config-publish", item)
-        except PermissionDeniedError:
-            if asked.command != "abort" or not self._may_abort(rollout, item):
-                raise
+            self._actor.check("write", rollout.key)
+        if asked.command != "abort" or not self._may_abort(guard, rollout, item):
+            guard.check(self._actor, item)
         if asked.command == "admit" and self._service.config.is_protected(item):
             raise PermissionDeniedError(
                 "the service's rules need approval: let the version in with a rollout to it",
@@ -185,22 +192,14 @@ class RolloutOperations:
             raise RevisionConflictError("the rollout has changed in the meantime: check its status")
 
     def _may_read(self, beside: ServiceKey, service: str) -> bool:
-        try:
-            self._check("read", beside._replace(service=service))
-        except PermissionDeniedError:
-            return False
-        return True
+        return self._actor.allows("read", beside._replace(service=service))
 
-    def _may_abort(self, rollout: Rollout, item: ServiceKey) -> bool:
-        """Whether a caller that may not publish a rollout's item can end the rollout."""
-        rights = [("config-approve", item)] if rollout.state == "proposed" else []
+    def _may_abort(self, guard: Guard, rollout: Rollout, item: ServiceKey) -> bool:
+        """Whether a caller can end a rollout without the right to publish its item."""
+        if rollout.state == "proposed" and self._actor.allows(APPROVE.right, item):
+            return True
         # A service has one rollout at a time, so another team's item must not block it.
-        rights += [("write", rollout.key)] if rollout.plan.config else []
-        for each in rights:
-            with suppress(PermissionDeniedError):
-                self._check(*each)
-                return True
-        return False
+        return bool(rollout.plan.config) and self._actor.allows(guard.other_right, rollout.key)
 
     async def _started(self, rollout: Rollout) -> Rollout:
         with suppress(TimeoutError):
@@ -212,7 +211,7 @@ class RolloutOperations:
 
     async def _read(self, key: ServiceKey) -> StoredRollout | None:
         check_key(key)
-        self._check("read", key)
+        self._actor.check("read", key)
         return await self._ledger.read(item_of(key))
 
     async def _newest(self, key: ServiceKey) -> StoredRollout:

@@ -13,7 +13,7 @@ from typing import Any
 
 from ssgovern.capabilities.configuration.item import CONFIG, Item
 from ssgovern.capabilities.configuration.service import ConfigService
-from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts import guards, limits, wording
 from ssgovern.capabilities.rollouts.deployments.driver import DeploymentDriver
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS
 from ssgovern.capabilities.rollouts.deployments.versions import RunningVersions
@@ -32,6 +32,7 @@ from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.registry import RegistryService
 
 _logger = logging.getLogger("ssgovern.rollouts")
@@ -119,9 +120,10 @@ class RolloutService:
     def _on_verdict(self, rollout: Rollout) -> None:
         outcome = wording.outcome(rollout)
         _logger.info("%s: %s", author_of(rollout), outcome)
-        action = "promote_rollouts" if rollout.state == "retiring" else "abort_rollouts"
-        who = Principal(author_of(rollout), "")
-        self.audit.note(who, "", "rollout", action, "/".join(rollout.key), detail=outcome)
+        guard = guards.OF_COMMANDS["promote" if rollout.state == "retiring" else "abort"]
+        permit = guard.admit(Actor(None, Principal(author_of(rollout), "")), rollout.key)
+        permit.detail = outcome
+        permit.write(self.audit, "", "rollout", f"{permit.verb}_rollouts")
 
 
 async def _judge(deployments: DeploymentDriver, items: list[str]) -> None:

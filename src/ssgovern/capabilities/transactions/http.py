@@ -5,18 +5,19 @@ from __future__ import annotations
 from functools import partial
 
 from pydantic import Field
+from starlette.types import Scope
 
-from ssgovern.capabilities.transactions import bodies
+from ssgovern.capabilities.transactions import bodies, guards
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.errors import ErrorCode
 from ssgovern.limits import HTTP_FORWARD_MS
 from ssgovern.sdk.transactions import limits
-from ssgovern.sdk.transactions.ids import READ, SETTLE
+from ssgovern.sdk.transactions.ids import READ
 from ssgovern.server.api.http.answers import Answer
-from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.context import ApiContext, HttpPort
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
 from ssgovern.server.api.http.parameters import Ask, Query
-from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
+from ssgovern.server.api.http.request import WHO, ApiRequest, actor_of
 
 _NAMESPACE = f"{PREFIX}/namespaces/{{namespace}}"
 _ONE = f"{_NAMESPACE}/transactions/{{id}}"
@@ -41,41 +42,49 @@ class SettleAsk(Ask):
     branch: str = Field(max_length=20, description="a branch's number, or all")
 
 
-async def _operator(context: ApiContext, request: ApiRequest, right: str) -> TransactionOperator:
+async def _operator(context: ApiContext, request: ApiRequest) -> TransactionOperator:
     return await TransactionOperator.for_caller(
         context.backend.cluster_client,
         context.access,
         request.scope.get(WHO),
-        right,
         request.path["namespace"],
         HTTP_FORWARD_MS,
     )
 
 
 async def _list(context: ApiContext, request: ApiRequest) -> Answer:
-    query, operator = request.query, await _operator(context, request, READ)
+    query, operator = request.query, await _operator(context, request)
     assert isinstance(query, TransactionsQuery), "parsed as the operation declares"
     return Answer(await operator.unfinished(query.q, query.limit, only_stuck=query.stuck))
 
 
 async def _locks(context: ApiContext, request: ApiRequest) -> Answer:
-    query, operator = request.query, await _operator(context, request, READ)
+    query, operator = request.query, await _operator(context, request)
     assert isinstance(query, RowLocksQuery), "parsed as the operation declares"
     return Answer(await operator.locks(query.q, query.limit))
 
 
 async def _show(context: ApiContext, request: ApiRequest) -> Answer:
-    operator = await _operator(context, request, READ)
+    operator = await _operator(context, request)
     return Answer(await operator.show(request.path["id"]))
 
 
+async def intervene(
+    port: HttpPort, scope: Scope, namespace: str, id_: str, action: str, branch: str
+) -> bodies.TransactionStatus:
+    """Retry, abort or settle for a caller of the HTTP API or the console."""
+    with guards.admit(actor_of(port.access, scope), action, namespace, id_) as permit:
+        registry = await port.backend.cluster_client.registry(namespace)
+        operator = TransactionOperator(registry, HTTP_FORWARD_MS / 1000)
+        status = await operator.intervene(id_, action, branch)
+        permit.changes = [(f"branch {branch}", "", "settled")] if action == "settle" else []
+    return status
+
+
 async def _intervene(action: str, context: ApiContext, request: ApiRequest) -> Answer:
-    operator = await _operator(context, request, SETTLE)
+    namespace, id_ = request.path["namespace"], request.path["id"]
     branch = request.body.branch if isinstance(request.body, SettleAsk) else ""
-    status = await operator.intervene(request.path["id"], action, branch)
-    if branch:
-        note_changed(request.scope, [(f"branch {branch}", "", "settled")])
-    return Answer(status)
+    return Answer(await intervene(context, request.scope, namespace, id_, action, branch))
 
 
 def _intervention(action: str, summary: str, body: type[Ask] | None = None) -> Operation:
@@ -93,7 +102,7 @@ def _intervention(action: str, summary: str, body: type[Ask] | None = None) -> O
             ErrorCode.UNSUPPORTED_TYPE,
         ),
         method="POST",
-        action=SETTLE,
+        guards=(guards.OF_ACTIONS[action],),
         anywhere=True,
     )
 

@@ -8,7 +8,7 @@ from functools import partial
 from heapq import merge
 from itertools import islice
 
-from ssgovern.capabilities.transactions import progress
+from ssgovern.capabilities.transactions import guards, progress
 from ssgovern.capabilities.transactions.log import Transactions, unknown
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.core.registry.sessions import shards_of
@@ -136,13 +136,13 @@ def intervene(call: NativeRequest[pb.InterveneRequest]) -> None:
         raise InvalidArgumentError(f"action {request.action} is not known here", field="action")
     shard = shard_of_id(request.namespace, request.id)
     action = request.Action.Name(request.action).lower()
-    target = f"{request.namespace}/{request.id}"
+    call.permit = guards.admit(call.actor, action, request.namespace, request.id)
+    call.permit.detail = f"branch {request.number}" if request.number else ""
 
     def answer(_proposal: Proposal, outcome: Outcome) -> bytes:
         if request.action == request.RETRY:
             service.start_afresh(shard, key_of(request.namespace, request.id))
-        call.note(target, action=action, detail=f"branch {request.number}" * (request.number > 0))
         return outcome.encoded
 
     propose = partial(service.propose, shard, pb.Entry(intervene=request))
-    call.propose(propose, answer, target, action=action)
+    call.propose(propose, answer)

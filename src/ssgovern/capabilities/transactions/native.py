@@ -21,12 +21,12 @@ from ssgovern.sdk.transactions.ids import (
     BEGIN,
     READ,
     SERVE,
-    SETTLE,
     key_of,
     shard_of_domain,
     shard_of_id,
 )
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.server.service.guards import GUARDED
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import transactions_pb2 as pb
@@ -338,7 +338,7 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "check_locks": NativeOperation(pb.CheckLocksRequest, _check_locks, SERVE, _resource),
     "take": NativeOperation(pb.TakeRequest, _take, SERVE),
     "finish": NativeOperation(pb.FinishRequest, _finish, SERVE),
-    "intervene": NativeOperation(pb.InterveneRequest, inspecting.intervene, SETTLE, _namespace),
+    "intervene": NativeOperation(pb.InterveneRequest, inspecting.intervene, GUARDED),
     "show": NativeOperation(pb.StatusRequest, inspecting.show, READ, _namespace),
     "list": NativeOperation(pb.ListRequest, inspecting.list_transactions, READ, _namespace),
     "locks": NativeOperation(pb.ListRequest, inspecting.list_locks, READ, _namespace),

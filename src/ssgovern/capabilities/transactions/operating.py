@@ -12,7 +12,7 @@ from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.transactions.client import Coordinator
-from ssgovern.sdk.transactions.ids import TRANSACTIONS
+from ssgovern.sdk.transactions.ids import READ, TRANSACTIONS
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 if TYPE_CHECKING:
@@ -40,14 +40,13 @@ class TransactionOperator:
         cluster_client: ClusterClient,
         access: Access | None,
         principal: Principal | None,
-        right: str,
         namespace: str,
         timeout_ms: int,
     ) -> TransactionOperator:
-        """Act for a caller of a node's port. Raises unless it has the right in the namespace."""
+        """Read for a caller of a node's port. Raises unless it has that right in the namespace."""
         check_name("namespace", namespace)
         if access is not None:
-            access.check(principal, right, namespace, DEFAULT_GROUP, "*")
+            access.check(principal, READ, namespace, DEFAULT_GROUP, "*")
         return cls(await cluster_client.registry(namespace), timeout_ms / 1000)
 
     async def unfinished(

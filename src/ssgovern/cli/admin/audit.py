@@ -129,6 +129,9 @@ def line_of(each: native_pb2.AuditEntry, who: str = "") -> str:
     when = datetime.fromtimestamp(each.time_ms / 1000.0, UTC).astimezone()
     outcome = toned(each.outcome, "good" if each.outcome == "ok" else "bad", sys.stdout)
     text = f"{who or each.who} from {each.origin or '?'} ({each.way}): {each.action} {each.target}"
+    if each.operation:
+        named = "" if each.subject == each.target else each.subject
+        text = f"{text.rstrip()} [{f'{each.operation} {named}'.rstrip()}]"
     changes = [f"{one.name} {one.before or '-'} -> {one.after or '-'}" for one in each.changes]
     rest = ", ".join([each.detail, *changes] if each.detail else changes)
     line = f"{when:%Y-%m-%d %H:%M:%S}  {outcome}  {visible(text.rstrip())}"
@@ -144,6 +147,8 @@ def _document(each: native_pb2.AuditEntry) -> dict[str, object]:
         "who": each.who,
         "origin": each.origin,
         "way": each.way,
+        "operation": each.operation,
+        "subject": each.subject,
         "action": each.action,
         "target": each.target,
         "outcome": each.outcome,

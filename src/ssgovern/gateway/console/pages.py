@@ -13,7 +13,7 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.bilingual import Language
-from ssgovern.capabilities.configuration.items_for import PUBLISH
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import RuleRow, rule_rows
@@ -168,7 +168,7 @@ async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figur
 async def key_form(site: Site, call: ConsoleCall) -> Response:
     """Return the dialog that makes a consumer, or a further key."""
     key, action = _target_of(call)
-    RuleQueries(site, call, key).check(DocumentName(key.service, "consumer"), PUBLISH)
+    RuleQueries(site, call, key).check(DocumentName(key.service, "consumer"), guards.PUBLISH)
     if action not in ("add", "add-key"):
         raise NotFoundError(f"there is no form for {action}")
     name = call.query.get("name", "")[: limits.NAME_CHARS_MAX]
@@ -182,12 +182,12 @@ async def change_consumer(site: Site, call: ConsoleCall) -> Response:
     name = form.get("name") or call.query.get("name", "")
     call.scope[WANTED] = [(name[: limits.NAME_CHARS_MAX], "", action)]
     queries, secret = RuleQueries(site, call, key), ""
-    queries.check(DocumentName(key.service, "consumer"), PUBLISH)
+    queries.check(DocumentName(key.service, "consumer"), guards.PUBLISH)
     if action in ("add", "add-key"):
         secret = consumers.new_key(site.backend.runtime.random_bytes(consumers.KEY_BYTES))
     given = secret or call.query.get("key", "")
     edit = consumers.ConsumerEdit(action, name, given, form.get("note", ""), form.get("until", ""))
-    store = await queries.store(reading_with=PUBLISH)
+    store = await queries.store(reading_with=guards.PUBLISH)
     document, made = await consumers.edit_consumer(store, key.service, edit)
     queries.forget(document)
     result = f"version {made.version}" if made.version else f"proposal {made.proposal}"

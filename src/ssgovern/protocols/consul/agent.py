@@ -50,6 +50,8 @@ from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Response, json_bytes, text_response
+from ssgovern.server.service.guards import SOMEWHERE
+from ssgovern.server.service.node_guards import UPDATE, check_removal
 from ssgovern.wire.pb import model_pb2
 
 _logger = logging.getLogger("ssgovern.consul")
@@ -135,6 +137,7 @@ class AgentRoutes:
         return Response()
 
     async def _deregister(self, call: ConsulCall) -> Response:
+        check_removal(self._context.actor(call.caller), SOMEWHERE)
         entry = await self._with_id(call, call.request.path["id"])
         if not await self._registrations.remove(call.caller, entry):
             raise _unknown_service(call.request.path["id"])
@@ -152,7 +155,6 @@ class AgentRoutes:
         return Response()
 
     async def _with_id(self, call: ConsulCall, service_id: str) -> ConsulEntry:
-        self._context.access.check_somewhere(call.caller.principal, "register")
         find = self._directory.registered
         return await self._find(call, service_id, find, _unknown_service(service_id))
 
@@ -181,7 +183,7 @@ class AgentRoutes:
 
     def _maintenance(self, call: ConsulCall) -> str | None:
         """Return the reason for a maintenance, or None if the request ends it."""
-        self._context.access.check_somewhere(call.caller.principal, "write")
+        UPDATE.check(self._context.actor(call.caller), SOMEWHERE)
         if "enable" not in call.request.query:
             raise InvalidArgumentError("Missing value for enable", field="enable")
         return (call.request.query.get("reason") or NO_REASON) if call.flag("enable") else None
@@ -366,7 +368,7 @@ class AgentRoutes:
         return described, False
 
     async def _deregister_in_catalog(self, call: ConsulCall) -> Response:
-        self._context.access.check_somewhere(call.caller.principal, "register")
+        check_removal(self._context.actor(call.caller), SOMEWHERE)
         sent, directory = self._catalog_body(call), self._directory
         node, check_id = sent.get("node", str), sent.get("checkid", str)
         if not node:

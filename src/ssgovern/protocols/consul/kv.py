@@ -13,10 +13,12 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, READ_SECRET, ItemsFor
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
+    PermissionDeniedError,
     SsGovernError,
     UnavailableError,
 )
@@ -39,6 +41,7 @@ from ssgovern.protocols.consul.store import KeyStore, StoredKey, UnknownSessionE
 from ssgovern.protocols.consul.transactions import WRITES, TransactionPlan, read_operations
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
+from ssgovern.server.service.guards import SOMEWHERE, Guard
 
 
 class _KeyQuery(NamedTuple):
@@ -79,10 +82,10 @@ class KeyRoutes:
             ("PUT", "txn", self._transact),
         ]
 
-    def _check(self, call: ConsulCall, action: str, key: str) -> None:
+    def _check(self, call: ConsulCall, action: str | Guard, key: str) -> None:
         if not key:
             raise InvalidArgumentError("Missing key name", field="key")
-        self._access.check(call.caller.principal, action, *self._store.item_of(key))
+        ItemsFor.client(self._context, call.caller).check(action, self._store.item_of(key))
 
     def _allows(self, call: ConsulCall, action: str, key: str) -> bool:
         return self._access.allows(call.caller.principal, action, self._store.item_of(key))
@@ -231,7 +234,7 @@ class KeyRoutes:
 
     async def _put(self, call: ConsulCall) -> Response:
         key, given = _key_of(call), call.request.query
-        self._check(call, PUBLISH, key)
+        self._check(call, guards.PUBLISH, key)
         _check_exclusive(call, "cas", "acquire", "release")
         for name in ("acquire", "release"):
             if given.get(name) == "":
@@ -252,13 +255,13 @@ class KeyRoutes:
         key = _key_of(call)
         _check_exclusive(call, "recurse", "cas")
         if "recurse" not in call.request.query:
-            self._check(call, PUBLISH, key)
+            self._check(call, guards.DELETE, key)
             write = KeyWrite(None, cas=call.number("cas"))
             return TRUE if await self._store.write(call.caller, key, write) else FALSE
-        self._access.check_somewhere(call.caller.principal, PUBLISH)
+        guards.DELETE.check(self._context.actor(call.caller), SOMEWHERE)
         keys = [each.key for each in await self._store.read_prefix(key, values=False)]
         if not all(self._allows(call, PUBLISH, each) for each in keys):
-            raise rejected(403, f"Permission denied: not all keys under {key!r} may be deleted")
+            raise PermissionDeniedError(f"not all keys under {key!r} may be deleted")
         self._store.warn_of_tree_deletion(call.caller, keys)
         for each in keys:
             # There may be very many keys, so extend the request's deadline for each deletion.
@@ -281,7 +284,7 @@ class KeyRoutes:
 
         def admit(plan: TransactionPlan, found: Mapping[str, StoredKey]) -> TransactionPlan:
             if not all(self._allows(call, PUBLISH, key) for key in plan.changes):
-                raise rejected(403, "Permission denied: not all keys of a tree may be deleted")
+                raise PermissionDeniedError("not all keys of a tree may be deleted")
             read = {each.key: found[each.key] for each in plan.results if each.shows_value}
             shown = asked | {
                 each.key for each in self._visible(call, [*read.values()], values=True)

@@ -43,6 +43,7 @@ from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.server.service.access import INTERNAL, Principal
+from ssgovern.server.service.node_guards import UPDATE
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 Edit = Callable[[Definition], None]
@@ -214,14 +215,14 @@ class Registrations:
         """
         await self._directory.current()
         for entry in self._services_of(node.name):
-            self._check(caller, "write", entry)
+            self._check(caller, UPDATE.right, entry)
         record, as_node = self._directory.records.get(node.name.lower()), self._as_node(caller)
         if reason is not None:
-            if self._access.allows(caller.principal, "write", self._reads.records_key):
+            if self._access.allows(caller.principal, UPDATE.right, self._reads.records_key):
                 notes = {NODE_MAINTENANCE: node_maintenance(reason)}
                 await self._edit_record(as_node, node, lambda at: at.extras.checks.update(notes))
         elif record is not None and NODE_MAINTENANCE in record.extras.checks:
-            self._check(caller, "write", record)
+            self._check(caller, UPDATE.right, record)
             await self.remove_check(as_node, record, NODE_MAINTENANCE)
         for entry in self._services_of(node.name):
             await self.set_maintenance(caller, entry, reason, of_node=True)

@@ -18,7 +18,8 @@ from typing import NamedTuple
 from weakref import WeakValueDictionary
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.items_for import APPROVE, PUBLISH, ItemsFor
+from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.items_for import APPROVE, ItemsFor
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
@@ -219,7 +220,7 @@ class KeyStore:
         """
         items = ItemsFor.client(self._context, caller)
         # Check now, because a write that changes nothing would show the key's state.
-        items.check(PUBLISH, self.item_of(key))
+        items.check(guards.DELETE if write.value is None else guards.PUBLISH, self.item_of(key))
         if acquirer:
             await self._prepare_lock(key)
         queue = self._writing.setdefault(key, asyncio.Lock())

@@ -9,12 +9,19 @@ from __future__ import annotations
 import gzip
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, SsGovernError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    NotOwnerError,
+    PermissionDeniedError,
+    SsGovernError,
+)
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.protocols.eureka import document
 from ssgovern.protocols.eureka.applications import (
@@ -40,6 +47,8 @@ from ssgovern.server.api.foreign.http import (
     parse_json,
 )
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.service.guards import Actor
+from ssgovern.server.service.node_guards import UPDATE, check_removal
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")
@@ -152,12 +161,12 @@ class EurekaRoutes:
             # when the client's earlier registration expired. Restore it, provided that the client
             # has the right `write`.
             change = native_pb2.InstanceChange(out_of_service=True)
-            if self._context.access.allows(call.caller.principal, "write", key):
+            if self._context.access.allows(call.caller.principal, UPDATE.right, key):
                 await self._writer.update(call.caller, key, instance.id, change)
         return Response(204)
 
     async def _renew(self, call: _Call) -> Response:
-        listed = await self._named(call, "register")
+        listed = await self._named(call, self._reach(call, "register"))
         name = LeaseName(call.key(listed.service), listed.instance.id)
         if not await self._writer.renew(call.caller, name):
             raise NotFoundError("the lease has expired")
@@ -171,14 +180,14 @@ class EurekaRoutes:
         return Response()
 
     async def _cancel(self, call: _Call) -> Response:
-        listed = await self._named(call, "register")
+        listed = await self._to_change(call, check_removal)
         name = LeaseName(call.key(listed.service), listed.instance.id)
         if not await self._writer.deregister(call.caller, name):
             raise NotFoundError("no such instance")
         return Response()
 
     async def _override(self, call: _Call) -> Response:
-        listed = await self._named(call, "write")
+        listed = await self._to_change(call, UPDATE.check)
         value = self._status_in(call, "")
         change = native_pb2.InstanceChange(out_of_service=value != document.UP)
         if value in (document.UP, document.OUT_OF_SERVICE):
@@ -191,7 +200,7 @@ class EurekaRoutes:
         return await self._change(call, listed, change)
 
     async def _end_override(self, call: _Call) -> Response:
-        listed = await self._named(call, "write")
+        listed = await self._to_change(call, UPDATE.check)
         change = native_pb2.InstanceChange(
             out_of_service=False, metadata_remove=[document.OVERRIDE_KEY]
         )
@@ -203,7 +212,7 @@ class EurekaRoutes:
         return await self._change(call, listed, change)
 
     async def _set_metadata(self, call: _Call) -> Response:
-        listed = await self._named(call, "write")
+        listed = await self._to_change(call, UPDATE.check)
         change = native_pb2.InstanceChange(metadata_set=call.request.query)
         key = call.key(listed.service)
         try:
@@ -225,9 +234,22 @@ class EurekaRoutes:
             raise RejectedError(self._rejection(call.request, 500, None))
         return value
 
-    async def _named(self, call: _Call, action: str) -> ListedInstance:
+    async def _to_change(
+        self, call: _Call, check: Callable[[Actor, ServiceKey], None]
+    ) -> ListedInstance:
+        """Like `_named`. A refusal does not tell whether the instance exists."""
+        try:
+            check(self._context.actor(call.caller), call.key(call.request.path["app"].lower()))
+        except PermissionDeniedError:
+            # The service's name, and so the caller's grant, may be spelled in another case.
+            for right in (UPDATE.right, UPDATE.other_right):
+                with suppress(NotFoundError, PermissionDeniedError):
+                    return await self._named(call, self._reach(call, right))
+            raise
+        return await self._named(call, None)
+
+    async def _named(self, call: _Call, reach: Reach | None) -> ListedInstance:
         """Return the instance in the path. Raises NotFoundError if it is missing or forbidden."""
-        reach = self._reach(call, action)
         app, instance_id = call.request.path["app"], call.request.path["id"]
         view = await self._views.quick(call.namespace)
         listed = view.applications.find(app, instance_id)

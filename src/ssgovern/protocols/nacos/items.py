@@ -12,8 +12,9 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
-from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -32,6 +33,7 @@ from ssgovern.sdk.configuration.syntax import TYPES
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.service.guards import Guard
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
@@ -212,7 +214,7 @@ class NacosItems:
     async def publish(self, caller: Caller, item: SpelledKey, wanted: Publication) -> None:
         """Publish a version."""
         key = item.key
-        latest = await self._for(caller).reading_with(PUBLISH).latest(key)
+        latest = await self._for(caller).reading_with(guards.PUBLISH).latest(key)
         before = latest.versions[0] if latest.present else pb.ConfigVersion()
         if_version = None
         if wanted.if_md5:
@@ -250,16 +252,19 @@ class NacosItems:
         with suppress(NotFoundError):
             await _change(self._for(caller), key, pb.ConfigVersion(deleted=True), None)
 
-    async def store_for(self, caller: Caller, key: ServiceKey, content: bytes | None) -> None:
-        """Publish an item of the port's own, or delete it. The calling code has checked rights."""
+    async def store_for(
+        self, caller: Caller, guard: Guard, key: ServiceKey, content: bytes | None
+    ) -> None:
+        """Publish an item of the port's own, or delete it. The caller has passed `guard`."""
         version = pb.ConfigVersion(deleted=True)
         if content is not None:
             version = pb.ConfigVersion(type="json", content=content)
-        await _change(self._for(caller).unrestricted(), key, version, None)
+        items = ItemsFor.client(self._context, caller, guard.operation)
+        await _change(items.unrestricted(), key, version, None)
 
     async def abandon_trial(self, caller: Caller, key: ServiceKey) -> None:
         """End an item's trial, if there is one."""
-        latest = await self._for(caller).reading_with(PUBLISH).latest(key)
+        latest = await self._for(caller).reading_with(guards.PUBLISH).latest(key)
         if latest.trial:
             comment = f"abandoned version {latest.trial}"
             version = pb.ConfigVersion(restores=latest.present, comment=comment)

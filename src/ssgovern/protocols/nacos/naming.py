@@ -31,6 +31,7 @@ from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.server.api.foreign.own_shards import service_names
 from ssgovern.server.api.foreign.topic_cache import TopicCopy
+from ssgovern.server.service.node_guards import UPDATE
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")
@@ -178,10 +179,9 @@ class Naming:
         return [key for key in keys if reach is None or reach.matches(key)]
 
     async def instances_at(
-        self, caller: Caller, action: str, key: ServiceKey, address: tuple[str, int]
+        self, key: ServiceKey, address: tuple[str, int]
     ) -> list[model_pb2.Instance]:
-        """Check the caller's right `action`, then return a service's instances at an address."""
-        self._context.access.check(caller.principal, action, *key)
+        """Return a service's instances at an address. The calling code has checked rights."""
         copy = await self._context.service_cache.read(key)
         return [each for each in copy.messages() if document.is_at(each, *address)]
 
@@ -258,7 +258,7 @@ class Naming:
         except NotOwnerError:
             # The node's copy may not have this instance yet.
             holders[name.id] = ""
-        for each in await self.instances_at(caller, "register", key, address):
+        for each in await self.instances_at(key, address):
             is_updated = each.out_of_service or each.HasField("own")
             holders[each.id] = document.extras_of(each).holder if is_updated else ""
         for id_and_holder in holders.items():
@@ -270,7 +270,8 @@ class Naming:
         self, caller: Caller, key: ServiceKey, address: tuple[str, int], change_of: ChangeOf
     ) -> None:
         """Change the instances at an address. Raises NotFoundError if there is none."""
-        found = await self.instances_at(caller, "write", key, address)
+        UPDATE.check(self._context.actor(caller), key)
+        found = await self.instances_at(key, address)
         if not found:
             raise no_instance(key, address)
         for each in found:

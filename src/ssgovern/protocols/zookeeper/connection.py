@@ -71,9 +71,12 @@ class ZooKeeperServer:
             for connection in list(self.connections):
                 connection.on_tick(is_node_ready=is_ready)
 
-    def log_refusal(self, address: str, path: str, reason: str) -> None:
+    def log_refusal(
+        self, address: str, path: str, reason: str, *, is_audited: bool = False
+    ) -> None:
         """Log why a request failed, once for each client and reason."""
-        self.context.audit.refused.note(self.context.name, address, reason)
+        if not is_audited:
+            self.context.audit.refused.note(self.context.name, address, reason)
         if (address, reason) in self._logged:
             return
         if len(self._logged) >= limits.REFUSALS_REMEMBERED_MAX:
@@ -268,7 +271,7 @@ class ZooKeeperConnection(TcpConnection):
         self, session: ClientSession, requests: TreeRequests, reader: RecordReader
     ) -> None:
         xid, op = reader.int32(), reader.int32()
-        body, code, reason = b"", Code.OK, ""
+        body, code, reason, is_audited = b"", Code.OK, "", False
         try:
             if op == Op.AUTH:
                 await self._authenticate(reader)
@@ -284,11 +287,16 @@ class ZooKeeperConnection(TcpConnection):
             code, reason = error.code, error.reason
         except (UnauthenticatedError, PermissionDeniedError, NotOwnerError) as error:
             code, reason = Code.AUTH_FAILED if op == Op.AUTH else Code.NO_AUTH, error.message
+            if not isinstance(error, NotOwnerError):
+                # The path is left out, because a Dubbo URL can hold a password.
+                who = None if self._authenticated is None else self._authenticated.principal
+                context, is_audited = self._context, True
+                context.audit.note(who, self.address, context.name, "request", error=error)
         except (InvalidArgumentError, LimitExceededError) as error:
             code, reason = Code.BAD_ARGUMENTS, error.message
         self._context.count(code.name.lower())
         if reason:
-            self._server.log_refusal(self.address, requests.path, reason)
+            self._server.log_refusal(self.address, requests.path, reason, is_audited=is_audited)
         self._send(_PONG if op == Op.PING else wire.response(xid, body, code))
         if op == Op.CLOSE or code is Code.AUTH_FAILED:
             self.close()

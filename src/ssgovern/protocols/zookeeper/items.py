@@ -14,8 +14,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
-from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
+from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
@@ -39,6 +40,7 @@ from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.topic_cache import CachedTopic
+from ssgovern.server.service.guards import Guard
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _Topic = CachedTopic[pb.ConfigVersion]
@@ -247,7 +249,7 @@ class ItemNodes:
 
     async def set(self, caller: Caller, key: ServiceKey, data: bytes, expected: int) -> Znode:
         """Publish the next version of an item, keeping its type, description and labels."""
-        before = await self._present(caller, key, expected)
+        before = await self._present(caller, guards.PUBLISH, key, expected)
         version = pb.ConfigVersion(
             type=before.type, content=data, description=before.description, labels=before.labels
         )
@@ -256,17 +258,19 @@ class ItemNodes:
 
     async def delete(self, caller: Caller, key: ServiceKey, expected: int) -> None:
         """Delete an item that has no children."""
-        self._context.access.check(caller.principal, PUBLISH, *key)
+        guards.DELETE.check(self._context.actor(caller), key)
         if key.service in (await self._group(key)).folders():
             raise RequestRefusedError(Code.NOT_EMPTY)
-        before = await self._present(caller, key, expected)
+        before = await self._present(caller, guards.DELETE, key, expected)
         condition = None if expected == ANY_VERSION else before.version
         await self._publish(
             caller, key, pb.ConfigVersion(deleted=True), condition, Code.BAD_VERSION
         )
 
-    async def _present(self, caller: Caller, key: ServiceKey, expected: int) -> pb.ConfigVersion:
-        latest = await ItemsFor.client(self._context, caller).reading_with(PUBLISH).latest(key)
+    async def _present(
+        self, caller: Caller, guard: Guard, key: ServiceKey, expected: int
+    ) -> pb.ConfigVersion:
+        latest = await ItemsFor.client(self._context, caller).reading_with(guard).latest(key)
         if not latest.present:
             raise RequestRefusedError(Code.NO_NODE)
         if expected not in (ANY_VERSION, latest.versions[0].version - 1):

@@ -25,7 +25,6 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.errors import (
     ConfigError,
     DiskFullError,
-    SsGovernError,
     UnavailableError,
 )
 from ssgovern.model import (
@@ -41,14 +40,13 @@ from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.port_loads import PortLoads
-from ssgovern.server.api.native import audit as auditing
-from ssgovern.server.api.native.connection import NativeConnection
+from ssgovern.server.api.native.capabilities import before_forwarding
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.audit_log import AuditLog
-from ssgovern.server.node.access.commands import AccessCommands, Requester
+from ssgovern.server.node.access.commands import AccessCommands
 from ssgovern.server.node.access.first_users import set_up_users
 from ssgovern.server.node.access.setup import open_access
 from ssgovern.server.node.config.keys import ProtocolSection, ServerConfig
@@ -74,7 +72,6 @@ from ssgovern.server.node.shards.placement import ShardPlacement
 from ssgovern.server.node.shards.recovery import RecoveredShards, StartProgress, recover
 from ssgovern.server.node.shards.replication_sender import ReplicationLinks
 from ssgovern.server.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.server.service.access_audit import AuditedChange
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.cluster_events import ClusterEvents
 from ssgovern.server.service.fitness import Fitness
@@ -235,9 +232,7 @@ class Node:
         self.secrets = ClusterSecrets(config)
         self.access = open_access(config, runtime, self.secrets)
         """Authentication and authorization."""
-        self.access_commands = AccessCommands(
-            self.access, self.decide_access, runtime, self._audit_access_change
-        )
+        self.access_commands = AccessCommands(self.decide_access, runtime)
         self.audit = Audit(runtime.wall_ms)
         self.fitness = Fitness(asyncio.get_running_loop().time)
         self._audit_log = AuditLog(self.audit)
@@ -326,7 +321,7 @@ class Node:
             host = "::1" if ":" in host else "127.0.0.1"
         nodes = self.access.nodes
         assert nodes is not None, "`open_access` gives them to every node"
-        return connect(
+        client = connect(
             str(Address(host, port)),
             namespace=namespace,
             client_name=client_name,
@@ -334,6 +329,8 @@ class Node:
             tls=self.tls or False,
             token=ChallengeResponder(nodes.answer, nodes.older),
         )
+        client._session.before_call = before_forwarding
+        return client
 
     # --- recovery --------------------------------------------------------------------------
 
@@ -798,12 +795,6 @@ class Node:
         async with TaskGroup() as tasks:
             tasks.create_task(self._audit_log.run(), name="audit")
             await self.access_commands.run()
-
-    def _audit_access_change(
-        self, requester: Requester, change: AuditedChange, error: SsGovernError | None
-    ) -> None:
-        assert isinstance(requester, NativeConnection), "HTTP audits its own requests"
-        auditing.note(requester, change.action, change.target, error=error, changes=change.changes)
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
         """Change users, tokens or roles; return a description once the change is in effect."""

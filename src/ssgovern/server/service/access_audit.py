@@ -1,46 +1,58 @@
-"""Describes a change of users, tokens or roles for the audit log, without passwords or hashes."""
+"""The guards of the operations on users, tokens and roles. No password or hash is audited."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
 
-from ssgovern.core.controller.access import AccessState, Grant, User
+from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, Grant, User
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.server.service.access import TOKEN_PREFIX
 from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.guards import Actor, Guard, Permit
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 NEW_PASSWORD: Changed = "password", "", "a new one"
 
 
-class AuditedChange(NamedTuple):
-    """What a request asks for."""
+SET_USER, REMOVE_USER, SET_ROLE, REMOVE_ROLE, CREATE_TOKEN, REVOKE_TOKEN, BACK_UP = (
+    Guard(f"access.{verb}", ADMIN)
+    for verb in (
+        *("set_user", "remove_user", "set_role", "remove_role"),
+        *("create_token", "revoke_token", "back_up_access"),
+    )
+)
 
-    action: str
-    target: str
-    changes: list[Changed]
 
-
-def audited(request: native_pb2.AccessRequest, before: AccessState) -> AuditedChange:
-    """Describe a request that has not been applied yet."""
-    kind = request.WhichOneof("command")
-    match kind:
+def admit_to_access(actor: Actor, request: native_pb2.AccessRequest) -> Permit:
+    """Begin a change. Once a token is made, its `subject` is the response's sentence."""
+    before = EMPTY_ACCESS if actor.access is None else actor.access.state
+    changes: list[Changed] = []
+    match request.WhichOneof("command"):
         case "user":
-            name = request.user.name
-            user = before.users.get(name, User(name))
-            return AuditedChange("set_user", name, _of_user(request.user, user))
+            guard, name = SET_USER, request.user.name
+            changes = _of_user(request.user, before.users.get(name, User(name)))
         case "role":
-            role = before.roles.get(request.role.name)
-            old, new = grants_text(role.grants if role else ()), grants_text(request.role.grants)
-            return AuditedChange("set_role", request.role.name, [("grants", old, new)])
-        case "remove_user" | "remove_role" | "revoke_token":
-            return AuditedChange(kind, str(getattr(request, kind)), [])
+            guard, name = SET_ROLE, request.role.name
+            old = before.roles[name].grants if name in before.roles else ()
+            changes = [("grants", grants_text(old), grants_text(request.role.grants))]
         case "token":
-            token = request.token
+            guard, name, token = CREATE_TOKEN, request.token.id, request.token
             given = {"roles": ", ".join(token.roles), "note": token.note, "owner": token.owner}
-            changes = [(name, "", value) for name, value in given.items() if value]
-            return AuditedChange("create_token", token.id, changes)
+            changes = [(field, "", value) for field, value in given.items() if value]
+        case "remove_user":
+            guard, name = REMOVE_USER, request.remove_user
+        case "remove_role":
+            guard, name = REMOVE_ROLE, request.remove_role
+        case "revoke_token":
+            if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
+                # Of a whole token, neither the response nor the audit log may show the secret.
+                request.revoke_token = request.revoke_token.split("_")[1]
+            guard, name = REVOKE_TOKEN, request.revoke_token
         case _:
-            return AuditedChange("access", "", [])
+            raise InvalidArgumentError("unknown command", field="command")
+    permit = guard.admit(actor, None, name)
+    permit.changes = changes
+    return permit
 
 
 def grants_text(grants: Iterable[Grant | access_pb2.AccessGrant]) -> str:

@@ -3,7 +3,8 @@
 Does no I/O. Invariants: entries hold no secrets, because only named fields are recorded; memory is
 bounded; entries for failed or anonymous requests are rate-limited by address and in total, and the
 dropped ones are counted. Anonymous failures have their own limit and buffer, so they cannot evict
-entries of authenticated callers. The nodes' bookkeeping has its own buffer for the same reason.
+entries of authenticated callers. The nodes' bookkeeping and the reads of secrets have their own
+buffers for the same reason.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from ssgovern.server.service.refused_clients import RefusedClients
 from ssgovern.wire.pb import native_pb2
 
 OK = "ok"
+READ_SECRET = "config.read_secret"
 _NODE = re.compile(r"node [0-9]+|a node")
 
 Changed = tuple[str, str, str]
@@ -30,6 +32,14 @@ Changed = tuple[str, str, str]
 
 # Cached because it runs for every anonymous change, and parsing an IPv6 address is slow.
 _counted_as = lru_cache(maxsize=1_024)(counted_as)
+
+
+class OperationDeniedError(PermissionDeniedError):
+    """A guard's refusal. The audit entry names its operation."""
+
+    def __init__(self, cause: PermissionDeniedError, operation: str, subject: str) -> None:
+        super().__init__(cause.message, **cause.fields)
+        self.operation, self.subject = operation, subject
 
 
 def is_anonymous_failure(entry: native_pb2.AuditEntry) -> bool:
@@ -91,11 +101,9 @@ class Audit:
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
-        self._entries: deque[native_pb2.AuditEntry] = deque(maxlen=limits.AUDIT_ENTRIES_KEPT)
-        self._anonymous_failures: deque[native_pb2.AuditEntry] = deque(
-            maxlen=limits.AUDIT_ENTRIES_KEPT
+        self._entries, self._anonymous_failures, self._bookkeeping, self._secret_reads = (
+            deque[native_pb2.AuditEntry](maxlen=limits.AUDIT_ENTRIES_KEPT) for _ in range(4)
         )
-        self._bookkeeping: deque[native_pb2.AuditEntry] = deque(maxlen=limits.AUDIT_ENTRIES_KEPT)
         self._number = 0
         self._rate_known = _RateLimit()
         self._rate_unknown = _RateLimit()
@@ -122,6 +130,8 @@ class Audit:
         error: SsGovernError | None = None,
         detail: str = "",
         changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
+        operation: str = "",
+        subject: str = "",
     ) -> None:
         """Record a request and its outcome.
 
@@ -139,6 +149,8 @@ class Audit:
             if rate.dropped:
                 detail = f"and {rate.dropped} more before it, not written; {detail}".rstrip("; ")
                 rate.dropped = 0
+        if isinstance(error, OperationDeniedError):
+            operation, subject = error.operation, error.subject
         self._number += 1
         changed = changes() if callable(changes) else changes
         limit = limits.AUDIT_TEXT_CHARS_MAX
@@ -157,6 +169,8 @@ class Audit:
                 for name, before, after in changed[: limits.AUDIT_FIELDS_MAX]
             ],
             node_id=self.node_id,
+            operation=operation,
+            subject=subject[:limit],
         )
         self._keep(entry)
         self.on_entry(entry)
@@ -166,6 +180,8 @@ class Audit:
             self._anonymous_failures.append(entry)
         elif _is_bookkeeping(entry):
             self._bookkeeping.append(entry)
+        elif entry.operation == READ_SECRET:
+            self._secret_reads.append(entry)
         else:
             self._entries.append(entry)
 
@@ -175,6 +191,7 @@ class Audit:
         found = native_pb2.AuditResponse(node_id=self.node_id)
         newest_first = heapq.merge(
             reversed(self._entries),
+            reversed(self._secret_reads),
             reversed(self._anonymous_failures),
             reversed(self._bookkeeping if request.bookkeeping else ()),
             key=lambda entry: entry.number,

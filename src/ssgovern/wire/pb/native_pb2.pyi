@@ -262,20 +262,22 @@ class RegisterResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[RegisterResult, _Mapping]]] = ...) -> None: ...
 
 class DeregisterRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "lease", "tell_before")
+    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "lease", "tell_before", "audited")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
     IF_REVISION_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    AUDITED_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     any_owner: bool
     if_revision: int
     lease: Lease
     tell_before: bool
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ...) -> None: ...
+    audited: bool
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ...) -> None: ...
 
 class DeregisterResponse(_message.Message):
     __slots__ = ("epoch", "revision", "removed", "before")
@@ -290,7 +292,7 @@ class DeregisterResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., removed: _Optional[bool] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ...) -> None: ...
 
 class UpdateRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "tell_before")
+    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "tell_before", "audited")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -298,6 +300,7 @@ class UpdateRequest(_message.Message):
     CHANGE_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
+    AUDITED_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     any_owner: bool
@@ -305,7 +308,8 @@ class UpdateRequest(_message.Message):
     change: InstanceChange
     lease: Lease
     tell_before: bool
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ...) -> None: ...
+    audited: bool
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ...) -> None: ...
 
 class InstanceChange(_message.Message):
     __slots__ = ("weight", "status", "out_of_service", "metadata_set", "metadata_remove", "metadata_clear", "reset", "mark_kept_ms")
@@ -883,7 +887,7 @@ class ReadShardResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[int] = ..., chunk: _Optional[bytes] = ..., done: _Optional[bool] = ..., left_out: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ClusterCommandRequest(_message.Message):
-    __slots__ = ("leave", "stay", "transfer", "settings", "transfer_controller", "candidates", "unclean")
+    __slots__ = ("leave", "stay", "transfer", "settings", "transfer_controller", "candidates", "unclean", "audited")
     LEAVE_FIELD_NUMBER: _ClassVar[int]
     STAY_FIELD_NUMBER: _ClassVar[int]
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
@@ -891,6 +895,7 @@ class ClusterCommandRequest(_message.Message):
     TRANSFER_CONTROLLER_FIELD_NUMBER: _ClassVar[int]
     CANDIDATES_FIELD_NUMBER: _ClassVar[int]
     UNCLEAN_FIELD_NUMBER: _ClassVar[int]
+    AUDITED_FIELD_NUMBER: _ClassVar[int]
     leave: int
     stay: int
     transfer: TransferShard
@@ -898,7 +903,8 @@ class ClusterCommandRequest(_message.Message):
     transfer_controller: int
     candidates: CandidateChange
     unclean: UncleanElection
-    def __init__(self, leave: _Optional[int] = ..., stay: _Optional[int] = ..., transfer: _Optional[_Union[TransferShard, _Mapping]] = ..., settings: _Optional[_Union[ChangeSettings, _Mapping]] = ..., transfer_controller: _Optional[int] = ..., candidates: _Optional[_Union[CandidateChange, _Mapping]] = ..., unclean: _Optional[_Union[UncleanElection, _Mapping]] = ...) -> None: ...
+    audited: bool
+    def __init__(self, leave: _Optional[int] = ..., stay: _Optional[int] = ..., transfer: _Optional[_Union[TransferShard, _Mapping]] = ..., settings: _Optional[_Union[ChangeSettings, _Mapping]] = ..., transfer_controller: _Optional[int] = ..., candidates: _Optional[_Union[CandidateChange, _Mapping]] = ..., unclean: _Optional[_Union[UncleanElection, _Mapping]] = ..., audited: _Optional[bool] = ...) -> None: ...
 
 class TransferShard(_message.Message):
     __slots__ = ("shard", "to")
@@ -945,7 +951,7 @@ class ClusterCommandResponse(_message.Message):
     def __init__(self, sentence: _Optional[str] = ...) -> None: ...
 
 class AccessRequest(_message.Message):
-    __slots__ = ("question", "user", "remove_user", "token", "revoke_token", "role", "remove_role", "time_ms")
+    __slots__ = ("question", "user", "remove_user", "token", "revoke_token", "role", "remove_role", "time_ms", "audited")
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     REMOVE_USER_FIELD_NUMBER: _ClassVar[int]
@@ -954,6 +960,7 @@ class AccessRequest(_message.Message):
     ROLE_FIELD_NUMBER: _ClassVar[int]
     REMOVE_ROLE_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    AUDITED_FIELD_NUMBER: _ClassVar[int]
     question: AccessQuestion
     user: AccessUserChange
     remove_user: str
@@ -962,7 +969,8 @@ class AccessRequest(_message.Message):
     role: _access_pb2.AccessRole
     remove_role: str
     time_ms: int
-    def __init__(self, question: _Optional[_Union[AccessQuestion, _Mapping]] = ..., user: _Optional[_Union[AccessUserChange, _Mapping]] = ..., remove_user: _Optional[str] = ..., token: _Optional[_Union[_access_pb2.AccessToken, _Mapping]] = ..., revoke_token: _Optional[str] = ..., role: _Optional[_Union[_access_pb2.AccessRole, _Mapping]] = ..., remove_role: _Optional[str] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    audited: bool
+    def __init__(self, question: _Optional[_Union[AccessQuestion, _Mapping]] = ..., user: _Optional[_Union[AccessUserChange, _Mapping]] = ..., remove_user: _Optional[str] = ..., token: _Optional[_Union[_access_pb2.AccessToken, _Mapping]] = ..., revoke_token: _Optional[str] = ..., role: _Optional[_Union[_access_pb2.AccessRole, _Mapping]] = ..., remove_role: _Optional[str] = ..., time_ms: _Optional[int] = ..., audited: _Optional[bool] = ...) -> None: ...
 
 class AccessQuestion(_message.Message):
     __slots__ = ("for_backup", "uses", "secrets", "notes_of")
@@ -1069,7 +1077,7 @@ class AuditResponse(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[AuditEntry, _Mapping]]] = ...) -> None: ...
 
 class AuditEntry(_message.Message):
-    __slots__ = ("number", "time_ms", "who", "origin", "way", "action", "target", "outcome", "detail", "changes", "node_id")
+    __slots__ = ("number", "time_ms", "who", "origin", "way", "action", "target", "outcome", "detail", "changes", "node_id", "operation", "subject")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     WHO_FIELD_NUMBER: _ClassVar[int]
@@ -1081,6 +1089,8 @@ class AuditEntry(_message.Message):
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    OPERATION_FIELD_NUMBER: _ClassVar[int]
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
     number: int
     time_ms: int
     who: str
@@ -1092,7 +1102,9 @@ class AuditEntry(_message.Message):
     detail: str
     changes: _containers.RepeatedCompositeFieldContainer[AuditField]
     node_id: int
-    def __init__(self, number: _Optional[int] = ..., time_ms: _Optional[int] = ..., who: _Optional[str] = ..., origin: _Optional[str] = ..., way: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., detail: _Optional[str] = ..., changes: _Optional[_Iterable[_Union[AuditField, _Mapping]]] = ..., node_id: _Optional[int] = ...) -> None: ...
+    operation: str
+    subject: str
+    def __init__(self, number: _Optional[int] = ..., time_ms: _Optional[int] = ..., who: _Optional[str] = ..., origin: _Optional[str] = ..., way: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., detail: _Optional[str] = ..., changes: _Optional[_Iterable[_Union[AuditField, _Mapping]]] = ..., node_id: _Optional[int] = ..., operation: _Optional[str] = ..., subject: _Optional[str] = ...) -> None: ...
 
 class AuditField(_message.Message):
     __slots__ = ("name", "before", "after")
@@ -1313,11 +1325,13 @@ class FoundInstance(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ...) -> None: ...
 
 class CapabilityRequest(_message.Message):
-    __slots__ = ("capability", "operation", "body")
+    __slots__ = ("capability", "operation", "body", "audited")
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     BODY_FIELD_NUMBER: _ClassVar[int]
+    AUDITED_FIELD_NUMBER: _ClassVar[int]
     capability: str
     operation: str
     body: bytes
-    def __init__(self, capability: _Optional[str] = ..., operation: _Optional[str] = ..., body: _Optional[bytes] = ...) -> None: ...
+    audited: bool
+    def __init__(self, capability: _Optional[str] = ..., operation: _Optional[str] = ..., body: _Optional[bytes] = ..., audited: _Optional[bool] = ...) -> None: ...

@@ -194,7 +194,8 @@ def test_clients_see_and_change_only_what_their_roles_allow(tmp_path: Path) -> N
             ("PUT", "WEB/a", 200),
             ("PUT", "VAULT/a", 404),
             ("GET", "VAULT", 404),
-            ("DELETE", "VAULT/a", 404),
+            ("DELETE", "VAULT/a", 403),
+            ("DELETE", "ABSENT/a", 403),
             ("PUT", "WEB/a/status?value=DOWN", 403),
             ("DELETE", "WEB/a", 200),
         ):

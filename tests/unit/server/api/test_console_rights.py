@@ -23,11 +23,13 @@ from ssgovern.server.api.http.console.access_forms import (
     FormResult,
     change,
     check_namespaces,
-    noted,
     sheet_of,
 )
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import renderers
+from ssgovern.server.service.access import Access
+from ssgovern.server.service.access_audit import admit_to_access
+from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.roles import ACTIONS, BUILT_IN
 from ssgovern.wire.pb import native_pb2
 
@@ -119,14 +121,16 @@ def test_a_role_is_made_of_the_lines_that_allow_something() -> None:
 
 def test_passwords_are_not_audited() -> None:
     """The audit records old and new roles, but only the fact that a password changed."""
-    form = {"name": ["eve"], "password": ["correct horse"], "roles": ["reader"]}
-    for action, name in (("add", ""), ("password", "bob"), ("roles", "bob")):
-        said = noted(AccessForm("users", name, action, form, "ann"), STATE)
-        assert said
-        assert "horse" not in str(said)
-    assert noted(AccessForm("users", "bob", "roles", {"roles": ["operator"]}, "ann"), STATE) == [
-        ("roles", "reader", "operator")
-    ]
+    access = Access(int)
+    access.replace(STATE)
+    request = native_pb2.AccessRequest()
+    request.user.MergeFrom(
+        native_pb2.AccessUserChange(
+            name="bob", password="correct horse", set_roles=True, roles=["operator"]
+        )
+    )
+    permit = admit_to_access(Actor(access, access.anonymous("admin")), request)
+    assert permit.changes == [("roles", "reader", "operator"), ("password", "", "a new one")]
 
 
 def test_forms_exist_only_for_valid_targets() -> None:

@@ -72,7 +72,17 @@ def test_a_line_is_the_json_form_of_its_entry() -> None:
     image = DiskImage()
     life = Life(image)
     changes = [("line 1", 'a "b"\n', "订单"), ("line 2", "", "c"), ("", "", "")]
-    life.audit.note(ANN, "10.0.0.1", "http", "put", "a", detail="why", changes=changes)
+    life.audit.note(
+        ANN,
+        "10.0.0.1",
+        "http",
+        "put",
+        "a",
+        detail="why",
+        changes=changes,
+        operation="b",
+        subject="c",
+    )
     life.note("")
     few, full = life.audit.page(native_pb2.AuditRequest()).entries
 

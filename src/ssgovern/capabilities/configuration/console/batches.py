@@ -13,6 +13,7 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.console.queries import of_versions
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
@@ -21,7 +22,7 @@ from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import page_of_items
-from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
+from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
@@ -156,7 +157,7 @@ class Batches:
                 twice = call.renderer.say("batch_twice", name=each.name, group=key.group)
                 raise InvalidArgumentError(twice, field="group")
             keys.add(key)
-            for action in (READ, PUBLISH):
+            for action in (READ, guards.DELETE if batch.deletes else guards.PUBLISH):
                 stored.check(action, key)
             if key[:2] not in present:
                 present[key[:2]] = await readable_items(stored, key.namespace, key.group)

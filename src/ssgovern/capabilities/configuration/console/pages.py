@@ -17,6 +17,7 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.console import listing, overview
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
@@ -311,11 +312,12 @@ class ConfigPages:
         at, before = (_number(call.query.get(name, "")) for name in ("at", "version"))
         stored = self._stored(call)
         if action == "reveal":
-            found = await stored.reading_with(READ_SECRET).version(key, before, reveal=True)
+            stored.check(guards.REVEAL, key)
+            found = await stored.version(key, before, reveal=True)
             return html(renderer.piece("config_revealed", text_of(found)))
         if action in ("approve", "refuse"):
             return await self._decide(call, key, before, approve=action == "approve")
-        stored.check(PUBLISH, key)
+        stored.check(guards.DELETE if action == "delete" else guards.PUBLISH, key)
         secret = None
         match action:
             case "publish":

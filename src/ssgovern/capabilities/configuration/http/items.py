@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from typing import NamedTuple, cast
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.http import bodies, parameters
-from ssgovern.capabilities.configuration.items_for import NEWEST, READ_SECRET, ItemsFor
+from ssgovern.capabilities.configuration.items_for import NEWEST, ItemsFor
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.sdk.client.operating.pages import merge_pages
@@ -133,7 +134,8 @@ async def secret(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.ConfigSecretAsk), "parsed as the operation declares"
     key = item_of(request)
-    stored = ItemsFor.request(context, request.scope).reading_with(READ_SECRET)
+    stored = ItemsFor.request(context, request.scope)
+    stored.check(guards.REVEAL, key)
     found = await stored.version(key, body.version, reveal=True)
     fields = version_body(key.service, found).model_dump()
     return Answer(bodies.ConfigContent(**fields, content=text_of(found), trial=None))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.http import (
     bodies,
     followers,
@@ -85,25 +86,25 @@ OPERATIONS = (
     Operation(
         "decideConfigProposal",
         f"{ITEM}/proposal",
-        "Approve or refuse another user's proposal. It is published only if the item has not "
-        "changed since it was proposed",
+        "Approve or refuse another user's proposal, or withdraw your own. It is published only if "
+        "the item has not changed since it was proposed",
         bodies.ConfigPublished,
         proposals.decision,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="POST",
-        action="config-approve",
+        guards=(guards.APPROVE, guards.REFUSE),
         body=parameters.ConfigDecisionAsk,
     ),
     Operation(
         "readConfigSecret",
         f"{ITEM}/secret",
         "A version of a secret item with its content, which no other operation returns. The "
-        "request is audited",
+        "request also needs config-read, and is audited",
         bodies.ConfigContent,
         items.secret,
         errors=(*FORWARDED, ErrorCode.NOT_FOUND, ErrorCode.CONFIG),
         method="POST",
-        action="config-read-secret",
+        guards=(guards.REVEAL,),
         body=parameters.ConfigSecretAsk,
     ),
     Operation(
@@ -134,7 +135,7 @@ OPERATIONS = (
         items.publish,
         errors=(*CHANGING, ErrorCode.REVISION_CONFLICT, ErrorCode.CONFIG),
         method="PUT",
-        action="config-publish",
+        guards=(guards.PUBLISH,),
         body=parameters.ConfigAsk,
         body_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
         headers=("If-Match", "If-None-Match"),
@@ -151,7 +152,7 @@ OPERATIONS = (
         items.restore,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="POST",
-        action="config-publish",
+        guards=(guards.PUBLISH,),
         body=parameters.ConfigRestoreAsk,
         headers=("If-Match", "If-None-Match"),
         made=True,
@@ -165,7 +166,7 @@ OPERATIONS = (
         items.purge,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.UNSUPPORTED_TYPE),
         method="POST",
-        action="admin",
+        guards=(guards.PURGE,),
         body=parameters.ConfigPurgeAsk,
     ),
     Operation(
@@ -186,7 +187,7 @@ OPERATIONS = (
         releases.publish,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="PUT",
-        action="config-publish",
+        guards=(guards.RELEASE,),
         body=parameters.ConfigReleaseAsk,
         body_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
         anywhere=True,
@@ -201,7 +202,7 @@ OPERATIONS = (
         parameters.ConfigDeletionQuery,
         (*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="DELETE",
-        action="config-publish",
+        guards=(guards.DELETE,),
         headers=("If-Match",),
     ),
 )

@@ -4,15 +4,6 @@ from __future__ import annotations
 
 from ssgovern.bilingual import Text
 
-_DONE = {
-    "start": Text("started a rollout of {name}", "开始发布 {name}"),
-    "approve": Text("approved the rollout of {name}", "批准了 {name} 的发布"),
-    "promote": Text("promoted the rollout of {name}", "推进了 {name} 的发布"),
-    "hold": Text("put the rollout of {name} on hold", "暂停了 {name} 的发布"),
-    "abort": Text("rolled back the rollout of {name}", "回滚了 {name} 的发布"),
-    "admit": Text("let in a rolled-back version of {name}", "放行了 {name} 已回滚的版本"),
-}
-
 TEXTS = {
     "rollouts": Text("Rollouts", "灰度发布"),
     "rollouts_text": Text(
@@ -119,9 +110,12 @@ TEXTS = {
     ),
     "rollouts_start": Text("Start the rollout", "开始发布"),
     "done_rollouts_api": Text("started or steered a rollout", "开始或操作了一次发布"),
-    **{f"done_{verb}_rollouts": texts for verb, texts in _DONE.items()},
-    **{
-        f"done_rollouts_{verb}": (en.replace("name", "service"), zh.replace("name", "service"))
-        for verb, (en, zh) in _DONE.items()
-    },
+    "done_rollouts_start": Text("started a rollout of {service}", "开始发布 {service}"),
+    "done_rollouts_approve": Text("approved the rollout of {service}", "批准了 {service} 的发布"),
+    "done_rollouts_promote": Text("promoted the rollout of {service}", "推进了 {service} 的发布"),
+    "done_rollouts_hold": Text("put the rollout of {service} on hold", "暂停了 {service} 的发布"),
+    "done_rollouts_abort": Text("rolled back the rollout of {service}", "回滚了 {service} 的发布"),
+    "done_rollouts_admit": Text(
+        "let in a rolled-back version of {service}", "放行了 {service} 已回滚的版本"
+    ),
 }

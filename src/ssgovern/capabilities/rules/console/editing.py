@@ -17,8 +17,8 @@ from urllib.parse import quote, unquote
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
-from ssgovern.capabilities.configuration.items_for import PUBLISH
 from ssgovern.capabilities.rules.checking.yaml_edits import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
@@ -214,7 +214,7 @@ async def publish(site: Site, call: ConsoleCall) -> Response:
     queries = RuleQueries(site, call, rules_key(**call.names))
     name = _name_in(queries, call.query)
     call.scope[WANTED] = [("document", "", name.title)]
-    queries.check(name, PUBLISH)
+    queries.check(name, guards.PUBLISH)
     texts, store = await _form(call), await queries.store()
     checked = await store.check(unquote(texts.get("text", "")))
     if checked.name != name:
@@ -236,8 +236,8 @@ async def switch(site: Site, call: ConsoleCall) -> Response:
     rule, is_on = call.query.get("name", ""), call.query.get("on") == "true"
     state = "on" if is_on else "off"
     call.scope[WANTED] = [(rule[: limits.NAME_CHARS_MAX], "", state)]
-    queries.check(name, PUBLISH)
-    store = await queries.store(reading_with=PUBLISH)
+    queries.check(name, guards.PUBLISH)
+    store = await queries.store(reading_with=guards.PUBLISH)
     thrown = await store.set_switch(name.service, f"{name.title}#{rule}", on=is_on)
     note_changed(call.scope, call.scope[WANTED])
     sentence = call.renderer.say(f"rules_did_{state}", name=rule)

@@ -35,6 +35,7 @@ from ssgovern.sdk.rules.language.items import DocumentName, check_service, item_
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.site import Site
+from ssgovern.server.service.guards import Guard
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _VERSIONS_FRESH_S = 2.0
@@ -64,10 +65,9 @@ class RuleQueries:
         self.key = key
         self._site = site
         self._call = call
-        # The audit entry names the document and its version instead of the changed fields.
-        self._stored = ItemsFor.request(site, call.scope, with_changes=False)
+        self._stored = ItemsFor.request(site, call.scope)
 
-    async def store(self, reading_with: str = READ) -> RuleStore:
+    async def store(self, reading_with: str | Guard = READ) -> RuleStore:
         """Return the rule store, acting as this user."""
         return await self._store(self._stored.reading_with(reading_with))
 
@@ -90,7 +90,7 @@ class RuleQueries:
         """Return the configuration item that holds a document."""
         return ServiceKey(self.key.namespace, item_group(name.service, self.key.group), name.item)
 
-    def check(self, name: DocumentName, *actions: str) -> None:
+    def check(self, name: DocumentName, *actions: str | Guard) -> None:
         """Raise unless the user has these rights for a document."""
         for action in actions:
             self._stored.check(action, self.item_of(name))

@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from functools import partial
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
-from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
+from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
 from ssgovern.capabilities.rules.checking.warnings import SWITCH_OFF
@@ -27,13 +28,15 @@ from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.server.service.access import Principal
+from ssgovern.server.service.guards import Guard
 
 
-async def store_of(context: ApiContext, request: ApiRequest, reading_with: str = READ) -> RuleStore:
+async def store_of(
+    context: ApiContext, request: ApiRequest, reading_with: str | Guard = READ
+) -> RuleStore:
     """Return the rule store for the namespace and group in the URL, acting as the caller."""
     namespace, principal = request.path["namespace"], request.scope.get(WHO)
-    # The audit entry names the document and its version instead (`_published`).
-    stored = ItemsFor.request(context, request.scope, with_changes=False)
+    stored = ItemsFor.request(context, request.scope)
     return RuleStore(
         await context.backend.cluster_client.registry(namespace),
         request.path["group"],
@@ -102,7 +105,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Check one document, and publish it unless this is a dry run."""
     body = request.body
     assert isinstance(body, bodies.RulesAsk), "parsed as the operation declares"
-    store = await store_of(context, request, PUBLISH)
+    store = await store_of(context, request, guards.PUBLISH)
     checked = await store.check(body.content)
     if body.dry_run:
         await store.try_publish(checked)
@@ -115,7 +118,7 @@ async def switch(context: ApiContext, request: ApiRequest) -> Answer:
     """Turn a switch on or off."""
     body = request.body
     assert isinstance(body, bodies.SwitchAsk), "parsed as the operation declares"
-    store = await store_of(context, request, PUBLISH)
+    store = await store_of(context, request, guards.PUBLISH)
     thrown = await store.set_switch(body.service, body.name, on=body.on, comment=body.comment)
     return await _published(context, store, request, thrown.checked, thrown.version)
 
@@ -146,7 +149,7 @@ async def change_consumer(context: ApiContext, request: ApiRequest) -> Answer:
     edit = consumers.ConsumerEdit(
         body.action, body.name, key or body.key_id, body.note, body.until, body.part
     )
-    store = await store_of(context, request, PUBLISH)
+    store = await store_of(context, request, guards.PUBLISH)
     name, version = await consumers.edit_consumer(store, body.gateway, edit, comment=body.comment)
     title, before, after = audited_change(name, version)
     note_changed(request.scope, [(title, before, f"{after}: {body.action} {body.name}")])

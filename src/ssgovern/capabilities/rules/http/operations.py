@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from importlib import import_module
 
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.errors import ErrorCode
 from ssgovern.sdk.configuration import limits as config_limits
@@ -74,7 +75,7 @@ OPERATIONS = (
         _lazily("publish"),
         errors=(*CHANGING, ErrorCode.REVISION_CONFLICT),
         method="POST",
-        action="config-publish",
+        guards=(guards.PUBLISH,),
         body=bodies.RulesAsk,
         body_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
         anywhere=True,
@@ -87,7 +88,7 @@ OPERATIONS = (
         _lazily("switch"),
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="POST",
-        action="config-publish",
+        guards=(guards.PUBLISH,),
         body=bodies.SwitchAsk,
         anywhere=True,
     ),
@@ -108,7 +109,7 @@ OPERATIONS = (
         _lazily("change_consumer"),
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="POST",
-        action="config-publish",
+        guards=(guards.PUBLISH,),
         body=bodies.ConsumerAsk,
         anywhere=True,
     ),

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import bodies
+from ssgovern.capabilities.telemetry.alarms import bodies, guards
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence
-from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.errors import ErrorCode
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
-from ssgovern.server.api.http.request import WHO, ApiRequest
-from ssgovern.server.service.access import Principal
+from ssgovern.server.api.http.request import ApiRequest, actor_of
 
 _ALARMS = f"{PREFIX}/alarms"
 
@@ -33,18 +32,19 @@ async def _history(context: ApiContext, request: ApiRequest) -> Answer:
 
 async def _silence(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(request.body, bodies.SilenceAsk), "parsed as the operation declares"
-    principal: Principal | None = request.scope.get(WHO)
-    author = "" if principal is None else principal.name
-    return Answer(await _operations(context, request).silence(request.body, author))
+    actor = actor_of(context.access, request.scope)
+    return Answer(await _operations(context, request).silence(actor, request.body))
 
 
 async def _end_silence(context: ApiContext, request: ApiRequest) -> Answer:
-    return Answer(await _operations(context, request).end_silence(request.path["silence"]))
+    actor = actor_of(context.access, request.scope)
+    return Answer(await _operations(context, request).end_silence(actor, request.path["silence"]))
 
 
 async def _test(context: ApiContext, request: ApiRequest) -> Answer:
     request.give_time(4_000 * limits.ALARMS_SEND_S)
-    return Answer(await _operations(context, request).test(request.path["receiver"]))
+    actor = actor_of(context.access, request.scope)
+    return Answer(await _operations(context, request).test(actor, request.path["receiver"]))
 
 
 OPERATIONS = (
@@ -78,7 +78,7 @@ OPERATIONS = (
         _silence,
         errors=(*CHANGING, ErrorCode.REVISION_CONFLICT),
         method="POST",
-        action=SILENCING,
+        guards=(guards.SILENCE,),
         body=bodies.SilenceAsk,
         anywhere=True,
     ),
@@ -90,7 +90,7 @@ OPERATIONS = (
         _end_silence,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="DELETE",
-        action=SILENCING,
+        guards=(guards.END_SILENCE,),
         anywhere=True,
     ),
     Operation(
@@ -101,6 +101,6 @@ OPERATIONS = (
         _test,
         errors=FORWARDED,
         method="POST",
-        action="admin",
+        guards=(guards.TEST_RECEIVER,),
     ),
 )

@@ -11,13 +11,14 @@ from pydantic import BaseModel, ValidationError
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.alarms import ALARM_MARK, LEDGER, SWITCH_MARK, bodies
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmSilence, Notice
-from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.ledger import Notice
+from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.service import as_final
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.server.service.guards import GUARDED
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_to_wire
@@ -85,16 +86,13 @@ def _parsed(kind: type[M], call: _Call) -> M:
 
 
 def _operation(
-    action: str, run: Callable[[AlarmOperations, _Call], Awaitable[BaseModel]], audited: str = ""
+    action: str, run: Callable[[AlarmOperations, _Call], Awaitable[BaseModel]]
 ) -> NativeOperation[pb.AlarmsRequest]:
     def handle(call: _Call) -> None:
-        operations = AlarmOperations(call.service, call.cluster_client, call.reach_of(action))
+        reach = None if action == GUARDED else call.reach_of(action)
+        operations = AlarmOperations(call.service, call.cluster_client, reach)
 
         def reply(answer: BaseModel) -> None:
-            if isinstance(answer, AlarmSilence):
-                call.note(f"{answer.namespace}/{answer.service}/{answer.name}", action=audited)
-            elif audited:
-                call.note(call.request.name, action=audited)
             encoded = answer.model_dump_json().encode()
             most = limits.FRAME_BODY_BYTES_MAX - 16
             while (
@@ -114,7 +112,7 @@ def _operation(
 
         call.wait(answer, then=reply)
 
-    about = _about_everything if action in ("admin", _COLLECTING) else None
+    about = _about_everything if action == _COLLECTING else None
     return NativeOperation(pb.AlarmsRequest, handle, action, about)
 
 
@@ -145,16 +143,12 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
         "read", lambda do, call: do.history(_parsed(bodies.AlarmHistoryQuery, call))
     ),
     "silence": _operation(
-        SILENCING,
-        lambda do, call: do.silence(_parsed(bodies.SilenceAsk, call), call.name),
-        "silence",
+        GUARDED, lambda do, call: do.silence(call.actor, _parsed(bodies.SilenceAsk, call))
     ),
     "end_silence": _operation(
-        SILENCING, lambda do, call: do.end_silence(call.request.name), "end_silence"
+        GUARDED, lambda do, call: do.end_silence(call.actor, call.request.name)
     ),
     "test_receiver": _operation(
-        "admin",
-        lambda do, call: do.test(call.request.name[: limits.NAME_CHARS_MAX]),
-        "test_receiver",
+        GUARDED, lambda do, call: do.test(call.actor, call.request.name[: limits.NAME_CHARS_MAX])
     ),
 }

@@ -1,8 +1,8 @@
 """A node's operations on alarms, shared by the HTTP API, the native protocol and the console.
 
 The operations read the alarms' stored state (the ledger) through the cluster client, so they work
-even while no collector runs. The argument `reach` limits an operation to the services for which the
-caller has the required right; None means all services.
+even while no collector runs. The argument `reach` limits a read to the services that the caller may
+read; None means all services.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from functools import lru_cache
 from pydantic import ValidationError
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import LEDGER, NOTICES, SILENCES, bodies
+from ssgovern.capabilities.telemetry.alarms import LEDGER, NOTICES, SILENCES, bodies, guards
 from ssgovern.capabilities.telemetry.alarms.items import change_record, read_item, read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
@@ -33,14 +33,14 @@ from ssgovern.capabilities.telemetry.service import TelemetryService, visible_in
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
-    PermissionDeniedError,
     SsGovernError,
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
 from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.service.guards import SOMEWHERE, Actor, Guard, Permit
 
-SILENCING = "write"
+SILENCING = guards.SILENCE.right
 """The right needed to silence an alarm."""
 _PHASES = ("firing", "clearing", "pending", "no-data")
 _FAILURES_MS = 3_600_000
@@ -50,6 +50,11 @@ _CHANGE_MS = 10_000
 @lru_cache(maxsize=1)
 def _ledger_in(content: bytes) -> AlarmLedger:
     return decode(AlarmLedger, content) if content else AlarmLedger()
+
+
+def _admit(guard: Guard, actor: Actor, silence: AlarmSilence) -> Permit:
+    key = ServiceKey(silence.namespace, DEFAULT_GROUP, silence.service)
+    return guard.admit(actor, key, f"{silence.namespace}/{silence.service}/{silence.name}")
 
 
 class AlarmOperations:
@@ -173,7 +178,7 @@ class AlarmOperations:
 
     # --- silences --------------------------------------------------------------------------
 
-    async def silence(self, wanted: bodies.SilenceAsk, author: str) -> AlarmSilence:
+    async def silence(self, actor: Actor, wanted: bodies.SilenceAsk) -> AlarmSilence:
         """Add a silence. Raises PermissionDeniedError, LimitExceededError."""
         check_name("namespace", wanted.namespace)
         if wanted.service != EVERY:
@@ -183,11 +188,10 @@ class AlarmOperations:
             **wanted.model_dump(exclude={"duration_ms"}),
             id=runtime.random_bytes(4).hex(),
             until_ms=runtime.wall_ms() + wanted.duration_ms,
-            author=author,
+            author=actor.name,
         )
 
         def add(silences: list[AlarmSilence]) -> AlarmSilence:
-            self._check_right(added)
             own = [each for each in silences if each.namespace == added.namespace]
             for some, most in (
                 (own, limits.ALARMS_SILENCES_MAX),
@@ -200,28 +204,22 @@ class AlarmOperations:
                 silences.append(added)
             return added
 
-        return await self._change_silences(add)
+        with _admit(guards.SILENCE, actor, added):
+            return await self._change_silences(add)
 
-    async def end_silence(self, id_: str) -> AlarmSilence:
+    async def end_silence(self, actor: Actor, id_: str) -> AlarmSilence:
         """Remove a silence and return it. Raises NotFoundError, PermissionDeniedError."""
 
         def remove(silences: list[AlarmSilence]) -> AlarmSilence:
             found = next((each for each in silences if each.id == id_), None)
             if found is None:
                 raise NotFoundError(f"there is no silence {id_[:40]!r}: it may have ended")
-            self._check_right(found)
             silences.remove(found)
             return found
 
-        return await self._change_silences(remove)
-
-    def _check_right(self, silence: AlarmSilence) -> None:
-        if not self._reaches(silence.namespace, silence.service):
-            raise PermissionDeniedError(
-                f"the right {SILENCING!r} for the silenced service is missing: an admin can give a "
-                "role that has it",
-                action=SILENCING,
-            )
+        guards.END_SILENCE.check(actor, SOMEWHERE, id_)
+        with _admit(guards.END_SILENCE, actor, remove(await self._silences())):
+            return await self._change_silences(remove)
 
     async def _silences(self) -> list[AlarmSilence]:
         registry = await self._cluster_client.registry(SILENCES.namespace)
@@ -261,11 +259,16 @@ class AlarmOperations:
         """Return the names of the receivers that the evaluator knows."""
         return (await self._ledger()).receivers
 
-    async def change_receiver(self, change: bodies.ReceiverChange) -> list[str]:
+    async def change_receiver(self, actor: Actor, change: bodies.ReceiverChange) -> list[str]:
         """Store or remove a receiver at every collector; return why some have missed the change.
 
         Raises SsGovernError if no collector has made it.
         """
+        guard = guards.ADD_RECEIVER if change.table else guards.REMOVE_RECEIVER
+        with guard.admit(actor, None, change.name):
+            return await self._change_receiver(change)
+
+    async def _change_receiver(self, change: bodies.ReceiverChange) -> list[str]:
         found = await self._service.collectors(self._cluster_client)
         running = [each for each in found if each.is_available]
         if not running:
@@ -281,11 +284,15 @@ class AlarmOperations:
         down = [f"{each.id} is down" for each in found if not each.is_available]
         return [*(f"{id_}: {error.message}" for id_, error in errors.items()), *down]
 
-    async def test(self, receiver: str) -> bodies.ReceiverTest:
+    async def test(self, actor: Actor, receiver: str) -> bodies.ReceiverTest:
         """Ask a collector to send one test message to a receiver. The evaluator is preferred.
 
         Without a collector, this node sends it.
         """
+        with guards.TEST_RECEIVER.admit(actor, None, receiver):
+            return await self._test(receiver)
+
+    async def _test(self, receiver: str) -> bodies.ReceiverTest:
         evaluator = (await self._ledger()).evaluator
         found = [e for e in await self._service.collectors(self._cluster_client) if e.is_available]
         if not found:

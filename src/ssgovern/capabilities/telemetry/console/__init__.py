@@ -62,12 +62,12 @@ CONSOLE = ConsoleExtension(
     audit_routes=(
         ("post", f"/do{HOME}/silences/{{namespace}}", "alarms_silence"),
         ("post", "/api/v1/alarms/silences", "alarms_silence"),
-        ("post", f"/do{HOME}/silence/{{name}}/end", "alarms_unsilence"),
-        ("delete", "/api/v1/alarms/silences/{name}", "alarms_unsilence"),
+        ("post", f"/do{HOME}/silence/{{name}}/end", "alarms_end_silence"),
+        ("delete", "/api/v1/alarms/silences/{name}", "alarms_end_silence"),
         ("post", f"/do{HOME}/receivers", "alarms_add_receiver"),
         ("post", f"/do{HOME}/receivers/{{name}}/remove", "alarms_remove_receiver"),
-        ("post", f"/do{HOME}/receivers/{{name}}/test", "alarms_test"),
-        ("post", "/api/v1/alarms/receivers/{name}/test", "alarms_test"),
+        ("post", f"/do{HOME}/receivers/{{name}}/test", "alarms_test_receiver"),
+        ("post", "/api/v1/alarms/receivers/{name}/test", "alarms_test_receiver"),
     ),
     menu_entries=(
         MenuEntry("telemetry_alarms", f"{HOME}/alarms", ALARM_COUNT),

@@ -26,7 +26,7 @@ CONSOLE = ConsoleExtension(
     menu_rights=(("transactions-read", "default", "*"),),
     template_globals=lambda: here.pages.template_globals,
     audit_routes=(
-        ("post", "/do/transactions/{namespace}/{name}/{action}", "{action}_transactions"),
-        ("post", f"{_API}/{{name}}/{{action}}", "{action}_transactions"),
+        ("post", "/do/transactions/{namespace}/{name}/{action}", "transactions_{action}"),
+        ("post", f"{_API}/{{name}}/{{action}}", "transactions_{action}"),
     ),
 )

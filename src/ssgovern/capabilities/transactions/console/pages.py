@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.capabilities.transactions.http import intervene
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.errors import NotFoundError, SsGovernError
@@ -16,7 +17,6 @@ from ssgovern.sdk.transactions.ids import READ, SETTLE
 from ssgovern.server.api.http.console.calls import ConsoleCall, table_query_of
 from ssgovern.server.api.http.console.rendering import Renderer, View, part
 from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, action_response, reasons
-from ssgovern.server.api.http.request import note_changed
 
 _ONE = "/transactions/{namespace}/{transaction}"
 _NAMESPACES_MAX = 50
@@ -61,19 +61,18 @@ def _names(call: ConsoleCall) -> dict[str, object]:
     return {"ns": _namespace(call), "transaction_id": call.names["transaction"]}
 
 
-async def _operator(site: Site, call: ConsoleCall, right: str) -> TransactionOperator:
+async def _operator(site: Site, call: ConsoleCall) -> TransactionOperator:
     return await TransactionOperator.for_caller(
         site.backend.cluster_client,
         site.access,
         call.who,
-        right,
         _namespace(call),
         limits.CONSOLE_TIMEOUT_MS,
     )
 
 
 async def _listing(site: Site, call: ConsoleCall) -> View:
-    operator, namespace = await _operator(site, call, READ), _namespace(call)
+    operator, namespace = await _operator(site, call), _namespace(call)
     filters, renderer, view = table_query_of(call), call.renderer, View()
     text, most = filters.q.strip(), limits.CONSOLE_PAGE
     found = await call.queries.fetch(
@@ -121,7 +120,7 @@ async def _stuck(site: Site, call: ConsoleCall) -> OverviewPart:
 
 
 async def _one(site: Site, call: ConsoleCall) -> View:
-    operator, namespace = await _operator(site, call, READ), _namespace(call)
+    operator, namespace = await _operator(site, call), _namespace(call)
     name, renderer = call.names["transaction"], call.renderer
     found = await call.queries.fetch(("transaction", namespace, name), lambda: operator.show(name))
     if isinstance(found, NotFoundError):
@@ -136,10 +135,8 @@ async def _one(site: Site, call: ConsoleCall) -> View:
 
 
 async def _intervene(site: Site, call: ConsoleCall) -> Response:
-    operator, say = await _operator(site, call, SETTLE), call.renderer.say
+    say, id_ = call.renderer.say, call.names["transaction"]
     action, branch = call.names["action"], call.query.get("branch", "")
-    status = await operator.intervene(call.names["transaction"], action, branch)
-    if action == "settle":
-        note_changed(call.scope, [(f"branch {branch}", "", "settled")])
+    status = await intervene(site, call.scope, _namespace(call), id_, action, branch)
     state = say(f"transactions_state_{status.state}")
     return action_response(say("transactions_did", id=status.id, state=state))

@@ -119,8 +119,8 @@ TEXTS = {
         "reads, retries, aborts and settles transactions",
         "查看事务及其载荷；重试、中止事务，或将其标记为已处理",
     ),
-    "done_retry_transactions": Text("Retry the transaction {name}", "重试事务 {name}"),
-    "done_abort_transactions": Text("Abort the transaction {name}", "中止事务 {name}"),
-    "done_settle_transactions": Text("Settle the transaction {name}", "将事务 {name} 标记为已处理"),
+    "done_transactions_retry": Text("Retry the transaction {name}", "重试事务 {name}"),
+    "done_transactions_abort": Text("Abort the transaction {name}", "中止事务 {name}"),
+    "done_transactions_settle": Text("Settle the transaction {name}", "将事务 {name} 标记为已处理"),
     **{f"transactions_{key}": text for key, text in _OWN.items()},
 }

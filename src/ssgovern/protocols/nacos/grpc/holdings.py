@@ -96,7 +96,8 @@ class NacosHoldings:
             # This connection holds nothing in the service, but the client may have registered the
             # instance before it reconnected. Remove that registration too.
             address = document.address_in(instance)
-            for each in await self._naming.instances_at(caller, "register", key, address):
+            self._context.access.check(caller.principal, "register", *key)
+            for each in await self._naming.instances_at(key, address):
                 await _take_over(self._context, session, caller, key, each)
         await self.replace(session, caller, key, ())
 

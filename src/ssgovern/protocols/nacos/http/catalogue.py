@@ -24,8 +24,11 @@ from ssgovern.protocols.nacos.service_settings import (
     settings_item,
 )
 from ssgovern.server.api.foreign.http import Response
+from ssgovern.server.service.guards import Guard
 
 T = TypeVar("T")
+
+SET_SERVICE = Guard("nacos.set_service", "register")
 
 
 def _page(call: NacosCall, rows: Sequence[T], size: int) -> Sequence[T]:
@@ -90,7 +93,7 @@ async def service(call: NacosCall) -> Response:
 async def declare_service(call: NacosCall) -> Response:
     """Store a service's settings. Only PUT replaces earlier ones."""
     named, wanted = call.service(), read_settings(call.fields)
-    call.parts.context.access.check(call.caller.principal, "register", *named.key)
+    SET_SERVICE.check(call.parts.context.actor(call.caller), named.key)
     is_creation = call.request.method == "POST"
     stored = await _newest(call, named.key)
     if is_creation and wanted == NO_SETTINGS:
@@ -98,7 +101,7 @@ async def declare_service(call: NacosCall) -> Response:
         item = settings_item(named.key)
         if is_empty and stored is None and len(item.service) <= limits.NAME_CHARS_MAX:
             # Only the item shows that a service without instances exists.
-            await call.parts.items.store_for(call.caller, item, wanted.encoded())
+            await call.parts.items.store_for(call.caller, SET_SERVICE, item, wanted.encoded())
         return call.ok()
     wanted = wanted._replace(unprobed=(stored or NO_SETTINGS).unprobed)
     if wanted != (stored or NO_SETTINGS):
@@ -107,14 +110,16 @@ async def declare_service(call: NacosCall) -> Response:
                 f"service {named.grouped} already exists: change it with PUT", field="serviceName"
             )
         content = None if wanted == NO_SETTINGS else wanted.encoded()
-        await call.parts.items.store_for(call.caller, settings_item(named.key), content)
+        await call.parts.items.store_for(
+            call.caller, SET_SERVICE, settings_item(named.key), content
+        )
     return call.ok()
 
 
 async def set_checker(call: NacosCall) -> Response:
     """Turn the probes of a cluster's persistent instances off, or on again."""
     named, fields, context = call.service(), call.fields, call.parts.context
-    context.access.check(call.caller.principal, "register", *named.key)
+    SET_SERVICE.check(context.actor(call.caller), named.key)
     cluster = fields.required("clusterName")
     check_name("clusterName", cluster)
     kind = fields.inner("healthChecker").required("type").upper()
@@ -131,7 +136,9 @@ async def set_checker(call: NacosCall) -> Response:
     unprobed = {*before.unprobed} - {cluster} if is_usual else {*before.unprobed, cluster}
     wanted = before._replace(unprobed=tuple(sorted(unprobed)))
     if wanted != before:
-        await call.parts.items.store_for(call.caller, settings_item(named.key), wanted.encoded())
+        await call.parts.items.store_for(
+            call.caller, SET_SERVICE, settings_item(named.key), wanted.encoded()
+        )
     await call.parts.naming.renew_probes(call.caller, named.key, cluster)
     return call.ok()
 
@@ -139,13 +146,13 @@ async def set_checker(call: NacosCall) -> Response:
 async def delete_service(call: NacosCall) -> Response:
     """Delete the settings of a service that has no instances."""
     named, context = call.service(), call.parts.context
-    context.access.check(call.caller.principal, "register", *named.key)
+    SET_SERVICE.check(context.actor(call.caller), named.key)
     if not (await context.service_cache.read(named.key)).is_empty:
         raise InvalidArgumentError(
             f"service {named.grouped} is not empty: deregister its instances", field="serviceName"
         )
     if await _stored(call, named.key) is not None:
-        await call.parts.items.store_for(call.caller, settings_item(named.key), None)
+        await call.parts.items.store_for(call.caller, SET_SERVICE, settings_item(named.key), None)
     return call.ok()
 
 

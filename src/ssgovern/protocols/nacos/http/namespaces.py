@@ -19,7 +19,9 @@ from ssgovern.protocols.nacos.http.browsing import is_shown, matches
 from ssgovern.protocols.nacos.http.call import NacosCall
 from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC
 from ssgovern.server.api.foreign.http import Response, json_bytes, parse_json
+from ssgovern.server.service.guards import Guard
 
+SET_NAMESPACE = Guard("nacos.set_namespace", PUBLISH)
 _ID = re.compile(r"[\w-]{1,128}", re.ASCII)
 _QUOTA = 200
 """Nacos's default, which it does not enforce either."""
@@ -119,14 +121,14 @@ async def _record(call: NacosCall, id_: str) -> tuple[ServiceKey, bool]:
             field="namespaceId",
         )
     key, context = valid_key(call.parts.names.public, NAMESPACES_GROUP, id_), call.parts.context
-    context.access.check(call.caller.principal, PUBLISH, id_, NAMESPACES_GROUP, id_)
-    latest = await ItemsFor.client(context, call.caller).reading_with(PUBLISH).latest(key)
+    SET_NAMESPACE.check(context.actor(call.caller), key._replace(namespace=id_))
+    latest = await ItemsFor.client(context, call.caller).reading_with(SET_NAMESPACE).latest(key)
     return key, bool(latest.present)
 
 
 async def _store(call: NacosCall, key: ServiceKey, name: str) -> Response:
     content = json_bytes({"name": name, "description": call.fields.text("namespaceDesc")})
-    await call.parts.items.store_for(call.caller, key, content)
+    await call.parts.items.store_for(call.caller, SET_NAMESPACE, key, content)
     return call.json(value=True)
 
 
@@ -156,5 +158,5 @@ async def delete(call: NacosCall) -> Response:
     """Remove a namespace from the list. As in Nacos, its services and items stay."""
     key, exists = await _record(call, call.fields.required("namespaceId"))
     if exists:
-        await call.parts.items.store_for(call.caller, key, None)
+        await call.parts.items.store_for(call.caller, SET_NAMESPACE, key, None)
     return call.json(value=True)

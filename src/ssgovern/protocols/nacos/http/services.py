@@ -11,6 +11,7 @@ from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.http.call import NO_INSTANCE, NacosCall, coded
 from ssgovern.protocols.nacos.naming import no_instance, requested_change, selection_of
 from ssgovern.server.api.foreign.http import Response
+from ssgovern.server.service.node_guards import UPDATE
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BEAT_OK, _BEAT_UNKNOWN = 10200, 20404
@@ -112,7 +113,7 @@ async def change_metadata(call: NacosCall) -> Response:
     change = native_pb2.InstanceChange(metadata_set=pairs)
     if call.request.method == "DELETE":
         change = native_pb2.InstanceChange(metadata_remove=list(pairs))
-    parts.context.access.check(call.caller.principal, "write", *key)
+    UPDATE.check(parts.context.actor(call.caller), key)
     updated = []
     for each in (await parts.context.service_cache.read(key)).messages():
         if not addresses or (each.host, each.port) in addresses:
@@ -126,7 +127,8 @@ async def change_metadata(call: NacosCall) -> Response:
 async def instance(call: NacosCall) -> Response:
     """Return one instance, even if it is disabled."""
     service, address = call.service(), document.address_in(call.fields)
-    found = await call.parts.naming.instances_at(call.caller, "read", service.key, address)
+    call.parts.context.access.check(call.caller.principal, "read", *service.key)
+    found = await call.parts.naming.instances_at(service.key, address)
     if not found:
         raise no_instance(service.key, address)
     return call.json({**document.write_instance(service, found[0]), "service": service.grouped})

@@ -11,6 +11,7 @@ import io
 import json
 import zipfile
 
+from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.content.layouts import METADATA, METADATA_V1, Packed
 from ssgovern.capabilities.configuration.content.zips import (
     Archive,
@@ -18,7 +19,7 @@ from ssgovern.capabilities.configuration.content.zips import (
     Unpacked,
     naming,
 )
-from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos import limits
@@ -33,6 +34,7 @@ from ssgovern.protocols.nacos.items import (
 )
 from ssgovern.protocols.nacos.names import SpelledKey
 from ssgovern.server.api.foreign.http import Response
+from ssgovern.server.service.guards import SOMEWHERE
 
 _ABORT, _SKIP, _OVERWRITE = _POLICIES = "ABORT", "SKIP", "OVERWRITE"
 _EMPTY = 100005
@@ -114,7 +116,7 @@ async def _unpacked(call: NacosCall, archive: Archive) -> list[tuple[SpelledKey,
         elif (unpacked := _unpack(archive, packed)) is not None:
             with naming(packed.path):
                 item = call.parts.names.item(namespace, packed.group, packed.name)
-            call.parts.context.access.check(call.caller.principal, PUBLISH, *item.key)
+            guards.PUBLISH.check(call.parts.context.actor(call.caller), item.key)
             if (other := paths.setdefault(item.key, packed.path)) != packed.path:
                 raise InvalidArgumentError(
                     f"nothing was imported: {other} and {packed.path} are one item here. Remove or "
@@ -135,10 +137,10 @@ async def import_(call: NacosCall) -> Response:
         raise InvalidArgumentError(f"policy must be one of {', '.join(_POLICIES)}", field="policy")
     if not isinstance(raw, bytes):
         return call.json({"code": _EMPTY, "message": "send the zip as the part `file`", "data": {}})
-    call.parts.context.access.reach(call.caller.principal, PUBLISH)
+    guards.PUBLISH.check(call.parts.context.actor(call.caller), SOMEWHERE)
     archive = Archive(io.BytesIO(raw), ArchiveOptions(layout="nacos", folder="."))
     wanted = await _unpacked(call, archive)
-    stored = ItemsFor.client(call.parts.context, call.caller).reading_with(PUBLISH)
+    stored = ItemsFor.client(call.parts.context, call.caller).reading_with(guards.PUBLISH)
     failed: list[dict[str, str]] = []
     skipped: list[dict[str, str]] = []
     for item, publication in wanted:

@@ -87,6 +87,8 @@ class ClientSession:
         assert addresses, "checked where addresses are parsed"
         self._addresses = tuple(addresses)
         self.runtime = runtime
+        self.before_call: Callable[[Message], None] | None = None
+        """Set in a node's own client. It may edit a request, or raise."""
         self._addresses_held = holdings.addresses
         self._holdings = holdings
         secret = runtime.random_bytes(16)
@@ -163,6 +165,8 @@ class ClientSession:
         reached but did not respond. An error that ends the retries is one of these two, too, if an
         earlier attempt may have taken effect.
         """
+        if self.before_call is not None:
+            self.before_call(request)
         body = encode(request)
         tries = self.tries(deadline)
         may_have_run = False

@@ -17,7 +17,13 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.core.controller.access import ANONYMOUS_OF_NACOS
-from ssgovern.errors import OverloadedError, TooManyAttemptsError, UnauthenticatedError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotOwnerError,
+    OverloadedError,
+    TooManyAttemptsError,
+    UnauthenticatedError,
+)
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.foreign.tickets import SEALED_PREFIX, TICKET_PREFIX, TicketHolder, Tickets
 from ssgovern.server.api.http.port.attempts import Attempts
@@ -30,6 +36,8 @@ from ssgovern.server.service.access import (
     person_of,
     wrong_login,
 )
+from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.guards import Actor, Permit
 
 _logger = logging.getLogger("ssgovern.node")
 
@@ -46,6 +54,17 @@ class Caller(NamedTuple):
 
     principal: Principal | None
     address: str
+
+    def as_actor(self, protocol: str, access: Access, audit: Audit, operation: str = "") -> Actor:
+        """Return this client for a guard. `operation` is audited instead of the guard's own."""
+
+        def write(permit: Permit) -> None:
+            # After these, a protocol may try again: with the content as text, or as an operator.
+            if not isinstance(permit.error, InvalidArgumentError | NotOwnerError):
+                action, permit.operation = permit.verb, operation or permit.operation
+                permit.write(audit, self.address, protocol, action.replace("_", "-"))
+
+        return Actor(access, self.principal, write)
 
 
 class CallerLogin(NamedTuple):

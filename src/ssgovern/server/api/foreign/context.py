@@ -26,6 +26,7 @@ from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.guards import Actor
 from ssgovern.transport.admission import Admission, PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
@@ -85,6 +86,10 @@ class ProtocolContext:
         None
     )
     """A protocol that knows which of its clients subscribe to a service sets this to list them."""
+
+    def actor(self, caller: Caller, operation: str = "") -> Actor:
+        """Return a client for a guard; see `Caller.as_actor`."""
+        return caller.as_actor(self.name, self.access, self.audit, operation)
 
     @property
     def catalogue(self) -> ServiceCache:

@@ -364,7 +364,8 @@ class ForeignApp:
         except SsGovernError as error:
             if isinstance(error, UnauthenticatedError | PermissionDeniedError):
                 method, path = request.method.lower(), request.raw_path
-                self._audit.note(None, request.address, self._protocol, method, path, error=error)
+                who = None if request.caller is None else request.caller.principal
+                self._audit.note(who, request.address, self._protocol, method, path, error=error)
             response = self._dialect.rejection(request, STATUSES[error.code], error)
         except ListenerLeft:
             return

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from contextlib import nullcontext
+from functools import partial
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -23,9 +25,11 @@ from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.topic_cache import ServiceCache
-from ssgovern.server.service.access import Access
-from ssgovern.server.service.audit import Audit, Changed
+from ssgovern.server.service.access import INTERNAL, Access
+from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.events import changes_between
+from ssgovern.server.service.guards import Guard, Permit
+from ssgovern.server.service.node_guards import DEREGISTER, REGISTER, UPDATE, admit_to_instance
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 
@@ -92,7 +96,7 @@ class InstanceWriter:
         Repeating the same registration only renews the lease. This method modifies `instance`.
         """
         name = LeaseName(key, instance.id, holder)
-        self._check(caller, "register", name)
+        self._check_owner(caller, name)
         unhealthy_ms, remove_ms = lifetime
         lingers = unhealthy_ms > 0 and not 0 < remove_ms <= unhealthy_ms
         ttl_ms = unhealthy_ms if lingers else remove_ms
@@ -115,7 +119,7 @@ class InstanceWriter:
         With `revive_ms`, an instance that became unhealthy but was not yet removed gets a new
         lease with that time to live.
         """
-        self._check(caller, "register", name)
+        self._check_owner(caller, name)
         if await self._registrar.renew(name.key, self._lease(name)):
             return True
         found = await self._registrar.find(name.key, name.id) if revive_ms else None
@@ -156,7 +160,7 @@ class InstanceWriter:
         output: str = "",
     ) -> model_pb2.Instance:
         """Set the result of a TTL check and restart its timer; see `Registrar.report_check`."""
-        self._check(caller, "register", LeaseName(key, instance_id))
+        self._check_owner(caller, LeaseName(key, instance_id))
         instance = await self._registrar.report_check(key, instance_id, check_id, state, output)
         self._cache.note_write(key, instance.revision)
         return instance
@@ -169,12 +173,18 @@ class InstanceWriter:
         instance. Other registries behave the same way. With `as_owner` the overrides stay, and
         another owner's instance raises NotOwnerError.
         """
-        self._check(caller, "register", name)
-        as_owner = as_owner or bool(name.holder)
-        as_operator = not as_owner and self._access.allows(caller.principal, "write", name.key)
+        may_write = self._access.allows(caller.principal, DEREGISTER.right, name.key)
+        permit = self._admit(DEREGISTER, caller, name, as_owner=not may_write)
+        as_operator = may_write and not (as_owner or name.holder)
         target = InstanceRef(name.key, name.id, None if as_operator else self._lease(name))
+        # Without access control, every client that removes its own instance has the right `write`.
+        is_named = caller.principal is not None and caller.principal.credential != INTERNAL
         try:
-            response = await self._registrar.deregister(target)
+            with permit if as_operator else nullcontext():
+                response = await self._registrar.deregister(target)
+                is_foreign = self.document_of(response.before) is None
+                permit.has_effect = response.removed and (is_named or is_foreign)
+                permit.changes = partial(changes_between, response.before, None)
         except NotOwnerError as error:
             if name.holder:
                 return False
@@ -188,8 +198,8 @@ class InstanceWriter:
         # and reads would wait in vain.
         if response.removed and not name.holder:
             self._cache.note_write(name.key, response.revision)
-        if response.removed and self.document_of(response.before) is None:
-            self._note(caller, "deregister", name, changes_between(response.before, None))
+        if response.removed and is_foreign and not as_operator:
+            permit.end()
         return response.removed
 
     # --- as an operator, with the right `write` --------------------------------------------
@@ -211,19 +221,27 @@ class InstanceWriter:
         raises NotOwnerError unless this protocol's lease owns the instance.
         """
         name = LeaseName(key, instance_id)
-        self._check(caller, "write", name)
         mark = native_pb2.InstanceChange(mark_kept_ms=kept_ms)
         mark.MergeFrom(change)
         target = InstanceRef(key, instance_id, self._lease(name) if as_owner else None)
-        response = await self._registrar.update(target, mark)
+        with self._admit(UPDATE, caller, name) as permit:
+            response = await self._registrar.update(target, mark)
+            permit.changes = changes_between(response.before, response.instance)
         self._cache.note_write(key, response.instance.revision)
-        self._note(caller, "update", name, changes_between(response.before, response.instance))
         return response.instance
 
-    def _check(self, caller: Caller, action: str, name: LeaseName) -> None:
+    def _admit(
+        self, guard: Guard, caller: Caller, name: LeaseName, *, as_owner: bool = False
+    ) -> Permit:
         valid_key(*name.key)
         check_instance_id(name.id)
-        self._access.check(caller.principal, action, *name.key)
+        actor = caller.as_actor(self._protocol, self._access, self._audit)
+        return admit_to_instance(guard, actor, name.key, name.id, as_owner=as_owner)
+
+    def _check_owner(self, caller: Caller, name: LeaseName) -> None:
+        valid_key(*name.key)
+        check_instance_id(name.id)
+        self._access.check(caller.principal, REGISTER.right, *name.key)
 
     def _lease(self, name: LeaseName, ttl_ms: int = limits.LEASE_TTL_MS_DEFAULT) -> LeaseGrant:
         return LeaseGrant(self._secret(name), _permitted(ttl_ms))
@@ -231,14 +249,6 @@ class InstanceWriter:
     def _secret(self, name: LeaseName) -> bytes:
         text = "\0".join((self._protocol, *name.key, name.id, name.holder))
         return hashlib.sha256(text.encode()).digest()[:SESSION_SECRET_BYTES]
-
-    def _note(
-        self, caller: Caller, action: str, name: LeaseName, changes: Sequence[Changed] = ()
-    ) -> None:
-        target = f"{name.key}/{name.id}"
-        self._audit.note(
-            caller.principal, caller.address, self._protocol, action, target, changes=changes
-        )
 
 
 def _permitted(ttl_ms: int) -> int:

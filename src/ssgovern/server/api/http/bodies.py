@@ -375,6 +375,8 @@ class AuditEntry(Body):
     who: str
     origin: str = Field(description="address that the request came from")
     way: str = Field(description="native, http or console")
+    operation: str = Field(description="the same at every interface, such as config.publish")
+    subject: str = Field(description="what the operation is about, such as an item")
     action: str
     target: str
     outcome: str = Field(description="ok, or the name of the error")

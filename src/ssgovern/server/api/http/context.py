@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
+from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.model import ServiceKey
@@ -16,6 +17,22 @@ from ssgovern.server.api.http.watches import WaitingRequests
 from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.server.service.access import Access
 from ssgovern.transport.worker_queue import WorkerQueue
+
+
+class HttpPort(Protocol):
+    """The shared state of the HTTP API's or the console's handlers."""
+
+    @property
+    def backend(self) -> Backend:
+        """The node."""
+
+    @property
+    def access(self) -> Access | None:
+        """None if the port has no access control."""
+
+    @property
+    def worker_queue(self) -> WorkerQueue:
+        """Runs long computations."""
 
 
 class ApiContext:

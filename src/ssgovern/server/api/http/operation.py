@@ -14,6 +14,7 @@ from ssgovern.server.api.http import parameters
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import ApiRequest
+from ssgovern.server.service.guards import Guard
 
 PREFIX = "/api/v1"
 SERVICE = f"{PREFIX}/namespaces/{{namespace}}/services/{{group}}/{{service}}"
@@ -88,7 +89,9 @@ class Operation:
     errors: tuple[ErrorCode, ...] = ()
     method: Literal["GET", "PUT", "POST", "PATCH", "DELETE"] = "GET"
     action: str = UNSTATED
-    """The right that a caller needs. Only an extension for 0.5.0 or older may leave it out."""
+    """The right that a caller needs. Only an extension for 0.5.0 or older may state neither this
+    nor `guards`.
+    """
     action_as_owner: str | None = None
     """The permission required instead of `action` if the request carries a lease."""
     body: type[parameters.Ask] | None = None
@@ -110,6 +113,8 @@ class Operation:
     """Whether the operation can also respond with server-sent events."""
     other_action: str | None = None
     """With `anywhere`: a right that also admits a caller. The handler checks each service."""
+    guards: tuple[Guard, ...] = ()
+    """The handler passes one of these before it has any effect. They decide `action`."""
 
     def needs(self, request: ApiRequest) -> str:
         """Return the right that a request needs."""

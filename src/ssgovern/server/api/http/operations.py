@@ -14,6 +14,7 @@ from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.endpoints import activity, cluster
 from ssgovern.server.api.http.operation import COMMANDING, FORWARDED, PREFIX, UNSTATED, Operation
 from ssgovern.server.components import NodeComponents
+from ssgovern.server.service.node_guards import OF_CLUSTER
 
 DOCUMENT_PATH = f"{PREFIX}/openapi.json"
 
@@ -94,7 +95,7 @@ _OF_NODES = (
         cluster.leave,
         errors=COMMANDING,
         method="POST",
-        action="admin",
+        guards=(OF_CLUSTER["leave"],),
         body=parameters.NodeAsk,
     ),
     Operation(
@@ -105,7 +106,7 @@ _OF_NODES = (
         cluster.stay,
         errors=COMMANDING,
         method="POST",
-        action="admin",
+        guards=(OF_CLUSTER["stay"],),
         body=parameters.NodeAsk,
     ),
     Operation(
@@ -116,7 +117,7 @@ _OF_NODES = (
         cluster.transfer,
         errors=COMMANDING,
         method="POST",
-        action="admin",
+        guards=(OF_CLUSTER["transfer"],),
         body=parameters.TransferAsk,
     ),
     Operation(
@@ -127,7 +128,7 @@ _OF_NODES = (
         cluster.transfer_controller,
         errors=COMMANDING,
         method="POST",
-        action="admin",
+        guards=(OF_CLUSTER["transfer_controller"],),
         body=parameters.NodeAsk,
     ),
     Operation(
@@ -138,13 +139,19 @@ _OF_NODES = (
         cluster.settings,
         errors=COMMANDING,
         method="POST",
-        action="admin",
+        guards=(OF_CLUSTER["settings"],),
         body=parameters.SettingsAsk,
     ),
 )
 
 
 def _with_right(operation: Operation) -> Operation:
+    if operation.guards:
+        rights = (right for each in operation.guards for right in (each.right, each.other_right))
+        action, *others = dict.fromkeys(filter(None, rights))
+        if "Lease" in operation.headers:
+            return replace(operation, action=action, action_as_owner=next(iter(others), None))
+        return replace(operation, action=action, other_action=next(iter(others), None))
     if operation.action != UNSTATED:
         return operation
     lack = f"the HTTP operation {operation.id} does not state its right with `action`"

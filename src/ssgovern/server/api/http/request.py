@@ -6,7 +6,7 @@ ignored, so that a misspelt filter cannot return everything.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Literal, TypeVar, cast, get_args, get_origin
@@ -27,8 +27,9 @@ from ssgovern.model import Reach
 from ssgovern.model.hosts import counted_as
 from ssgovern.server.api.http.parameters import Ask
 from ssgovern.server.api.http.problems import RefusedError
-from ssgovern.server.service.access import Principal
+from ssgovern.server.service.access import Access, Principal
 from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.guards import Actor
 from ssgovern.text import coerce, decode_text
 
 M = TypeVar("M", bound=BaseModel)
@@ -47,6 +48,10 @@ WANTED = "ssgovern.wanted"
 """The ASGI scope key for the field values that the request tries to set, used for auditing."""
 CHANGED = "ssgovern.changed"
 """The ASGI scope key for the changed fields, each with its old and new value."""
+PERMITS = "ssgovern.permits"
+"""The ASGI scope key for the operations that have ended, each with the path of its audit entry."""
+OPERATION = "ssgovern.operation"
+"""The ASGI scope key for the operation and subject to audit if the request reaches no guard."""
 
 
 @dataclass(slots=True)
@@ -273,10 +278,10 @@ def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
     scope.setdefault(CHANGED, []).extend(changes)
 
 
-def noted(scope: Scope) -> Sequence[Changed]:
-    """Return the fields to audit: the actual changes if recorded, else the requested values."""
-    found: Sequence[Changed] | None = scope.get(CHANGED)
-    return scope.get(WANTED, ()) if found is None else found
+def actor_of(access: Access | None, scope: Scope, path: str = "") -> Actor:
+    """Return the caller of the HTTP API or the console. `path` replaces the audited one."""
+    ended = scope.setdefault(PERMITS, [])
+    return Actor(access, scope.get(WHO), lambda permit: ended.append((path, permit)))
 
 
 def wanted_of(body: Ask) -> list[Changed]:

@@ -1,7 +1,7 @@
 """Access control for the native protocol, and the requests that administer it.
 
 Maps each request type to the right it requires; `service.access` checks the right. While access
-control is off, the server calls the handlers without these guards, so they cost nothing. Invariant:
+control is off, the server calls the handlers without these checks, so they cost nothing. Invariant:
 a type missing from `GUARDS` requires admin rights, so a new type is never left open by mistake.
 """
 
@@ -23,11 +23,13 @@ from ssgovern.model.topics import is_service
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import Handler, NativeConnection
 from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal
+from ssgovern.server.service.access_audit import BACK_UP, admit_to_access
+from ssgovern.server.service.audit import OperationDeniedError
 from ssgovern.wire.codec import decode, key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import applied_pb2, model_pb2, native_pb2
 
-Guard = Callable[[Access, Principal | None, bytes], None]
+RightCheck = Callable[[Access, Principal | None, bytes], None]
 """A function that checks whether a principal may make a request, given the request's body.
 
 It raises PermissionDeniedError, UnauthenticatedError, or an error for a malformed request.
@@ -42,7 +44,7 @@ def guarded(handlers: Mapping[int, Handler]) -> dict[int, Handler]:
     }
 
 
-def _guarded(type_: int, handler: Handler, guard: Guard) -> Handler:
+def _guarded(type_: int, handler: Handler, guard: RightCheck) -> Handler:
     def answer(
         connection: NativeConnection, session: ServerSession, request_id: int, body: bytes
     ) -> None:
@@ -51,7 +53,12 @@ def _guarded(type_: int, handler: Handler, guard: Guard) -> Handler:
         except (PermissionDeniedError, UnauthenticatedError) as error:
             audit.note(connection, audit.name_of(type_), error=error)
             raise
-        handler(connection, session, request_id, body)
+        try:
+            handler(connection, session, request_id, body)
+        except OperationDeniedError as error:
+            if type_ != MessageType.CAPABILITY:
+                audit.note(connection, audit.name_of(type_), error=error)
+            raise
 
     return answer
 
@@ -63,14 +70,14 @@ def _nothing(_access: Access, _principal: Principal | None, _body: bytes) -> Non
     """Require no right, for requests that only release the client's own resources."""
 
 
-def _everywhere(action: str) -> Guard:
+def _everywhere(action: str) -> RightCheck:
     def guard(access: Access, principal: Principal | None, _body: bytes) -> None:
         access.check_everywhere(principal, action)
 
     return guard
 
 
-def _somewhere(action: str) -> Guard:
+def _somewhere(action: str) -> RightCheck:
     def guard(access: Access, principal: Principal | None, _body: bytes) -> None:
         access.check_somewhere(principal, action)
 
@@ -84,9 +91,12 @@ def _any_right(access: Access, principal: Principal | None, _body: bytes) -> Non
 
 
 def _about_access(access: Access, principal: Principal | None, body: bytes) -> None:
-    """Require an admin, except for the notes by which authors are shown."""
+    """Require an admin for a question, except for the notes by which authors are shown."""
     _any_right(access, principal, body)
-    if not decode(native_pb2.AccessRequest, body).question.notes_of:
+    request = decode(native_pb2.AccessRequest, body)
+    question = request.question
+    is_backup = question == native_pb2.AccessQuestion(for_backup=True)
+    if request.HasField("question") and not (question.notes_of or is_backup):
         access.check_everywhere(principal, "admin")
 
 
@@ -100,21 +110,6 @@ def _register(access: Access, principal: Principal | None, body: bytes) -> None:
             access.check_instance(principal, key_from_wire(each.service), each.instance)
         if request.tell_before:
             _check(access, principal, "read", each.service)
-
-
-def _deregister(access: Access, principal: Principal | None, body: bytes) -> None:
-    request = decode(native_pb2.DeregisterRequest, body)
-    _check(access, principal, "write" if request.any_owner else "register", request.service)
-    if request.tell_before:
-        _check(access, principal, "read", request.service)
-
-
-def _update(access: Access, principal: Principal | None, body: bytes) -> None:
-    request = decode(native_pb2.UpdateRequest, body)
-    operators = request.any_owner or request.change.HasField("out_of_service")
-    _check(access, principal, "write" if operators else "register", request.service)
-    if request.tell_before:
-        _check(access, principal, "read", request.service)
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:
@@ -194,7 +189,7 @@ def _reads_everything(principal: Principal | None) -> bool:
 
 
 _unnamed = _everywhere("admin")
-GUARDS: dict[int, Guard] = {
+GUARDS: dict[int, RightCheck] = {
     MessageType.GOODBYE: _nothing,
     MessageType.UNSUBSCRIBE: _nothing,
     MessageType.SHARD_MAP: _any_right,
@@ -203,8 +198,6 @@ GUARDS: dict[int, Guard] = {
     MessageType.HEALTH: _somewhere("read"),
     MessageType.NODE_FACTS: _everywhere("admin"),
     MessageType.REGISTER: _register,
-    MessageType.DEREGISTER: _deregister,
-    MessageType.UPDATE: _update,
     MessageType.CLAIM: _somewhere("register"),
     MessageType.GET: _get,
     MessageType.LIST_SERVICES: _list_services,
@@ -218,10 +211,12 @@ GUARDS: dict[int, Guard] = {
     MessageType.READ_SHARD: _everywhere("read"),
     MessageType.SESSIONS: _everywhere("read"),
     MessageType.EVENTS: _events,
-    MessageType.CLUSTER_COMMAND: _everywhere("admin"),
     MessageType.ACCESS: _about_access,
     MessageType.AUDIT: _everywhere("admin"),
-    # Each capability operation checks its own right.
+    # These handlers pass the guard of the operation that a request names.
+    MessageType.DEREGISTER: _any_right,
+    MessageType.UPDATE: _any_right,
+    MessageType.CLUSTER_COMMAND: _any_right,
     MessageType.CAPABILITY: _nothing,
 }
 
@@ -304,7 +299,7 @@ def _access(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.AccessRequest, body)
-    access = connection.host.access
+    access, actor = connection.host.access, audit.actor_of(connection, audited=request.audited)
     # This comes first, because the guard has not required an admin for such a request.
     if request.question.notes_of:
         response = native_pb2.AccessResponse()
@@ -326,8 +321,8 @@ def _access(
         if for_backup:
             # Require up-to-date state: a stale backup could lack a user or revive a revoked token,
             # and nobody would notice until it was restored.
-            access.check_up_to_date()
-            audit.note(connection, "back_up_access")
+            with BACK_UP.admit(actor):
+                access.check_up_to_date()
         response = native_pb2.AccessResponse(
             state=change_to_wire(access.state.whole())
             if for_backup
@@ -339,7 +334,7 @@ def _access(
         connection.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         return
     connection.take_slot()
-    connection.host.administer(connection, request_id, request)
+    connection.host.administer(connection, request_id, request, admit_to_access(actor, request))
     connection.in_flight += 1
 
 

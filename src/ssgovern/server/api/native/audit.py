@@ -4,10 +4,9 @@ The log records operators' changes once they are committed, with the previous va
 records rejected requests, and every backup of the users, tokens and roles. Clients' changes to
 their own instances are not recorded.
 
-When one node forwards a request to another, the receiving node records it under the forwarding
-node's name. The forwarding node records the original caller in its own log. The receiving node does
-not record a forwarded request that has no principal, because anonymous callers could otherwise
-flood the audit log.
+The receiving node does not record a request that the forwarding node has an entry for. Nor does it
+record a node's request without access control, because anonymous callers could otherwise flood the
+audit log.
 """
 
 from __future__ import annotations
@@ -22,6 +21,13 @@ from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.connection import Handler, NativeConnection
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.events import changes_between
+from ssgovern.server.service.guards import Actor, Guard, Permit
+from ssgovern.server.service.node_guards import (
+    DEREGISTER,
+    UPDATE,
+    admit_to_instance,
+    is_for_operators,
+)
 from ssgovern.wire.codec import decode, key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -37,6 +43,7 @@ def note(
     error: SsGovernError | None = None,
     detail: str = "",
     changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
+    operation: str = "",
 ) -> None:
     """Record a client's request in the audit log."""
     principal = connection.principal
@@ -51,7 +58,24 @@ def note(
         error=error,
         detail=detail,
         changes=changes,
+        operation=operation,
+        subject=operation and target,
     )
+
+
+def is_forwarded(connection: NativeConnection) -> bool:
+    """Whether a connection's requests come from a node, which acts for its own callers."""
+    return connection.is_node or connection.host.access.takes_for_node(connection.token)
+
+
+def actor_of(connection: NativeConnection, *, audited: bool, action: str = "{}") -> Actor:
+    """Return a request's caller. `action` is the audit's field, with a place for the verb."""
+
+    def write(permit: Permit) -> None:
+        if not ((audited or connection.principal is None) and is_forwarded(connection)):
+            permit.write(connection.host.audit, connection.peer, WAY, action.format(permit.verb))
+
+    return Actor(connection.host.access, connection.principal, write)
 
 
 def name_of(type_: int) -> str:
@@ -76,78 +100,55 @@ _Change = native_pb2.UpdateRequest | native_pb2.DeregisterRequest
 class _AuditedReply:
     """Replies to an operator's change and records its outcome."""
 
-    __slots__ = ("_answer", "_connection", "_request")
+    __slots__ = ("_answer", "_permit", "_request")
 
-    def __init__(self, connection: NativeConnection, request: _Change, answer: Waiter) -> None:
-        self._connection = connection
+    def __init__(self, permit: Permit, request: _Change, answer: Waiter) -> None:
+        self._permit = permit
         self._request = request
         self._answer = answer
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         self._answer.on_outcome(proposal, outcome)
-        request = self._request
-        if outcome.error is not None:
-            _note_change(
-                self._connection, request, error=outcome.error, detail=_requested_change(request)
-            )
-            return
-        if outcome.before:
+        if outcome.error is None and outcome.before:
             before = model_pb2.Instance.FromString(outcome.before)
             after = model_pb2.Instance.FromString(outcome.encoded) if outcome.encoded else None
-            _note_change(self._connection, request, changes=changes_between(before, after))
-        else:
-            _note_change(self._connection, request)
+            self._permit.changes = changes_between(before, after)
+        elif outcome.error is not None and isinstance(self._request, native_pb2.UpdateRequest):
+            self._permit.detail = str(self._request.change).replace("\n", " ").strip()
+        self._permit.end(outcome.error)
 
 
-def _requested_change(request: _Change) -> str:
-    if isinstance(request, native_pb2.DeregisterRequest):
-        return ""
-    return str(request.change).replace("\n", " ").strip()
-
-
-def _note_change(
-    connection: NativeConnection,
-    request: _Change,
-    *,
-    error: SsGovernError | None = None,
-    detail: str = "",
-    changes: Sequence[Changed] = (),
-) -> None:
-    key = request.service
-    is_update = isinstance(request, native_pb2.UpdateRequest)
-    note(
-        connection,
-        "update" if is_update else "deregister",
-        f"{key.namespace}/{key.group}/{key.service}/{request.instance_id}",
-        error=error,
-        detail=detail,
-        changes=changes,
-    )
-
-
-def _audited(handler: Handler, type_: MessageType) -> Handler:
-    """Wrap an update or deregister handler so that operators' changes are audited."""
+def _guarded(handler: Handler, guard: Guard, kind: type[_Change]) -> Handler:
+    """Wrap an update or deregister handler in its guard. Only operators' changes are audited."""
 
     def answer(
         connection: NativeConnection, session: ServerSession, request_id: int, body: bytes
     ) -> None:
-        request: _Change
-        if type_ is MessageType.UPDATE:
-            request = decode(native_pb2.UpdateRequest, body)
-            is_operator = request.any_owner or request.change.HasField("out_of_service")
-        else:
-            request = decode(native_pb2.DeregisterRequest, body)
-            is_operator = request.any_owner
-        if is_operator:
-            _propose(connection, session, request_id, request)
-        else:
-            handler(connection, session, request_id, body)
+        request = decode(kind, body)
+        change = request.change if isinstance(request, native_pb2.UpdateRequest) else None
+        as_owner = not (request.any_owner or is_for_operators(change))
+        if connection.host.access.enforced or not as_owner:
+            actor, key = (
+                actor_of(connection, audited=request.audited),
+                key_from_wire(request.service),
+            )
+            permit = admit_to_instance(guard, actor, key, request.instance_id, as_owner=as_owner)
+            if request.tell_before:
+                guard.check(actor, key, permit.subject, right="read")
+            if not as_owner:
+                _propose(connection, session, request_id, request, permit)
+                return
+        handler(connection, session, request_id, body)
 
     return answer
 
 
 def _propose(
-    connection: NativeConnection, session: ServerSession, request_id: int, request: _Change
+    connection: NativeConnection,
+    session: ServerSession,
+    request_id: int,
+    request: _Change,
+    permit: Permit,
 ) -> None:
     connection.take_slot()
     registry = connection.host.registry
@@ -158,10 +159,10 @@ def _propose(
             tell_before=request.tell_before,
             may_read=_may_read(connection, session, request),
         )
-        registry.update(session, request, _AuditedReply(connection, request, answer))
+        registry.update(session, request, _AuditedReply(permit, request, answer))
     else:
         removal = replies.DeregisterReply(connection, request_id, tell_before=request.tell_before)
-        registry.deregister(session, request, _AuditedReply(connection, request, removal))
+        registry.deregister(session, request, _AuditedReply(permit, request, removal))
     connection.in_flight += 1
 
 
@@ -180,13 +181,11 @@ def _may_read(
 
 
 def noting(handlers: dict[int, Handler]) -> dict[int, Handler]:
-    """Return `handlers` with auditing added to update and deregister."""
-    return {
-        **handlers,
-        **{
-            int(type_): _audited(handlers[type_], type_)
-            for type_ in (MessageType.UPDATE, MessageType.DEREGISTER)
-        },
+    """Return `handlers` with the guards of update and deregister."""
+    update, removal = int(MessageType.UPDATE), int(MessageType.DEREGISTER)
+    return handlers | {
+        update: _guarded(handlers[update], UPDATE, native_pb2.UpdateRequest),
+        removal: _guarded(handlers[removal], DEREGISTER, native_pb2.DeregisterRequest),
     }
 
 

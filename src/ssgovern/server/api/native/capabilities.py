@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from asyncio import Future, get_running_loop
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Generic, TypeVar, TypeVarTuple
@@ -35,7 +36,15 @@ from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.components import NodeComponents
 from ssgovern.server.service.access import Access, Principal
-from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.audit import Changed, OperationDeniedError
+from ssgovern.server.service.guards import (
+    GUARDED,
+    NO_GUARD,
+    Actor,
+    Permit,
+    check_forwarded,
+    forwarding,
+)
 from ssgovern.server.service.receiver import PushReceiver
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.worker_queue import WorkerQueue
@@ -57,7 +66,10 @@ class NativeOperation(Generic[R]):
     answer: Callable[[NativeRequest[R]], None]
     """The handler. It calls the request's `reply` or `propose`, or raises."""
     action: str
-    """The right that a caller needs for this operation; empty if any client may call it."""
+    """The right that a caller needs for this operation; empty if any client may call it.
+
+    With `GUARDED`, the handler passes a `Guard` instead, and can change nothing before that.
+    """
     about: Callable[[R], model_pb2.ServiceKey | None] | None = None
     """Returns the key that a request is about. The caller's right is checked for that key.
 
@@ -70,12 +82,15 @@ class NativeRequest(Generic[R]):
     """A capability request in progress."""
 
     __slots__ = (
+        "_audited",
         "_body",
         "_connection",
+        "_needs_guard",
         "_request_id",
         "capability",
         "is_node",
         "operation",
+        "permit",
         "request",
         "service",
     )
@@ -85,18 +100,28 @@ class NativeRequest(Generic[R]):
         connection: NativeConnection,
         request_id: int,
         body: bytes,
-        names: tuple[str, str],
-        request: R,
+        envelope: native_pb2.CapabilityRequest,
+        operation: NativeOperation[R],
     ) -> None:
         self._connection = connection
         self._request_id = request_id
         self._body = body
-        self.capability, self.operation = names
-        self.request = request
+        self.capability, self.operation = envelope.capability, envelope.operation
+        self.request = decode(operation.request, envelope.body)
         self.service: Any = connection.host.services.get(self.capability)
         """The capability's service object on this node."""
-        self.is_node = connection.is_node or connection.host.access.takes_for_node(connection.token)
+        self.is_node = audit.is_forwarded(connection)
         """Whether the client is a node that forwards the request of an authenticated caller."""
+        self._audited = self.is_node and envelope.audited
+        self._needs_guard = operation.action == GUARDED
+        self.permit: Permit | None = None
+        """From the operation's guard. `propose` ends it."""
+
+    @property
+    def actor(self) -> Actor:
+        """The caller, for a guard."""
+        action = f"{{}}_{self.capability}"
+        return audit.actor_of(self._connection, audited=self._audited, action=action)
 
     @property
     def name(self) -> str:
@@ -191,16 +216,17 @@ class NativeRequest(Generic[R]):
         self,
         propose: Callable[[Waiter], None],
         answer: Callable[[Proposal, Outcome], Message | bytes],
-        target: str,
+        target: str = "",
         *,
         action: str = "",
     ) -> None:
         """Propose a log entry, and reply once it is applied.
 
-        On success, `answer` builds the response and writes the audit entry. If the log entry is
-        rejected, this method writes the audit entry itself. It records the request there under the
-        name `action`, which defaults to the operation's name.
+        On success, `answer` builds the response. Without a `permit`, it also writes the audit
+        entry, and a rejection is audited as `action`, which defaults to the operation's name.
         """
+        if self._needs_guard and self.permit is None:
+            raise PermissionDeniedError(NO_GUARD)
         self._connection.take_slot()
         propose(_OutcomeReply(self, answer, target, action or self.operation))
         self._connection.in_flight += 1
@@ -256,7 +282,8 @@ class NativeRequest(Generic[R]):
         async def run() -> None:
             future: Future[T] = get_running_loop().create_future()
             try:
-                future.set_result(await call())
+                with forwarding(is_guarded=False) if self._needs_guard else nullcontext():
+                    future.set_result(await call())
             except SsGovernError as error:
                 future.set_exception(error)
             self._resume(then, future)
@@ -271,6 +298,7 @@ class NativeRequest(Generic[R]):
         try:
             then(future.result())
         except SsGovernError as error:
+            self._maybe_note_denial(error)
             connection.reply_error(_CAPABILITY, self._request_id, error_to_wire(error))
         connection.flush()
 
@@ -290,9 +318,22 @@ class NativeRequest(Generic[R]):
         error: SsGovernError | None = None,
         changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
     ) -> None:
-        """Record a change or a rejection in the audit."""
-        name = f"{action or self.operation}_{self.capability}"
-        audit.note(self._connection, name, target, detail=detail, error=error, changes=changes)
+        """Record a change or a rejection in the audit, for an operation without a `Guard`."""
+        if not self._audited:
+            verb = action or self.operation
+            audit.note(
+                self._connection,
+                f"{verb}_{self.capability}",
+                target,
+                detail=detail,
+                error=error,
+                changes=changes,
+                operation=f"{self.capability}.{verb}",
+            )
+
+    def _maybe_note_denial(self, error: SsGovernError) -> None:
+        if isinstance(error, OperationDeniedError):
+            self.note(error.subject, action=error.operation.partition(".")[2], error=error)
 
     def _admit_long_reader(self) -> None:
         readers = self._connection.host.long_readers
@@ -322,15 +363,11 @@ class _OutcomeReply:
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         call = self._call
-        connection = call._connection
-        connection.in_flight -= 1
-        if outcome.error is not None:
+        call.release(outcome.error or self._answer(proposal, outcome))
+        if call.permit is not None:
+            call.permit.end(outcome.error)
+        elif outcome.error is not None:
             call.note(self._target, action=self._action, error=outcome.error)
-            connection.reply_error(_CAPABILITY, call._request_id, error_to_wire(outcome.error))
-            return
-        response = self._answer(proposal, outcome)
-        body = response if isinstance(response, bytes) else response.SerializeToString()
-        connection.reply(_CAPABILITY, call._request_id, body)
 
 
 def services(registry: RegistryService) -> dict[str, Any]:
@@ -362,15 +399,38 @@ def answer(
             f"this node has no {names[1][:50]!r} of a capability {names[0][:50]!r}: is it installed"
             " there?"
         )
-    request = decode(operation.request, envelope.body)
-    call = NativeRequest(connection, request_id, body, names, request)
+    call = NativeRequest(connection, request_id, body, envelope, operation)
     try:
-        if operation.action and connection.host.access.enforced:
+        if operation.action not in ("", GUARDED) and connection.host.access.enforced:
             _check(connection, operation, call.request)
     except (PermissionDeniedError, UnauthenticatedError) as error:
         call.note("", error=error)
         raise
-    operation.answer(call)
+    try:
+        operation.answer(call)
+    except PermissionDeniedError as error:
+        call._maybe_note_denial(error)
+        raise
+
+
+def before_forwarding(request: Message) -> None:
+    """Mark a request that this node sends if it has an entry for it; see `check_forwarded`."""
+    match request:
+        case native_pb2.CapabilityRequest():
+            operation = _operations().get((request.capability, request.operation))
+            is_change = operation is not None and operation.action == GUARDED
+        case native_pb2.AccessRequest():
+            is_change = not request.HasField("question")
+        case (
+            native_pb2.UpdateRequest()
+            | native_pb2.DeregisterRequest()
+            | native_pb2.ClusterCommandRequest()
+        ):
+            is_change = True
+        case _:
+            check_forwarded(is_change=isinstance(request, native_pb2.RegisterRequest))
+            return
+    request.audited = check_forwarded(is_change=is_change)
 
 
 def _check(connection: NativeConnection, operation: NativeOperation[Any], request: Message) -> None:

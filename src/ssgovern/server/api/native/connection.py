@@ -52,6 +52,7 @@ from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.service import validation
 from ssgovern.server.service.access import INTERNAL, Access, Principal
 from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.guards import Permit
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.server.service.registry import RegistrationStreak, RegistryService
@@ -199,7 +200,11 @@ class ConnectionHost(Protocol):
         """
 
     def administer(
-        self, connection: NativeConnection, request_id: int, request: native_pb2.AccessRequest
+        self,
+        connection: NativeConnection,
+        request_id: int,
+        request: native_pb2.AccessRequest,
+        permit: Permit,
     ) -> None:
         """Start an access change and respond later. Raises if it cannot be started."""
 

@@ -44,6 +44,8 @@ from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.components import NodeComponents
 from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal
 from ssgovern.server.service.audit import Audit
+from ssgovern.server.service.guards import Permit
+from ssgovern.server.service.node_guards import admit_to_cluster
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.server.service.shard_reads import ShardReads
@@ -64,7 +66,7 @@ ClusterCommand = Callable[
 ]
 
 
-Administer = Callable[[NativeConnection, int, native_pb2.AccessRequest], None]
+Administer = Callable[[NativeConnection, int, native_pb2.AccessRequest, Permit], None]
 """Starts an access change and responds later. Raises if it cannot be started."""
 
 
@@ -444,12 +446,10 @@ class NativeServer:
         request_id: int,
         request: native_pb2.ClusterCommandRequest,
     ) -> None:
+        actor = auditing.actor_of(connection, audited=request.audited, action="cluster_command")
+        permit = admit_to_cluster(actor, request)
         if self._cluster_command is None or self._commands is None:
             raise _no_cluster()
-        if request.WhichOneof("command") is None:
-            raise InvalidArgumentError(
-                "a command of a kind this node does not know", field="command"
-            )
         if self._commands_in_flight >= limits.CLUSTER_COMMANDS_MAX:
             raise OverloadedError(
                 f"{self._commands_in_flight} commands are under way on this node already",
@@ -457,7 +457,7 @@ class NativeServer:
             )
         self._commands_in_flight += 1
         self._commands.create_task(
-            self._run_command(self._cluster_command(request), connection, request_id, request),
+            self._run_command(self._cluster_command(request), connection, request_id, permit),
             name="cluster command",
         )
 
@@ -471,28 +471,32 @@ class NativeServer:
             raise
 
     def administer(
-        self, connection: NativeConnection, request_id: int, request: native_pb2.AccessRequest
+        self,
+        connection: NativeConnection,
+        request_id: int,
+        request: native_pb2.AccessRequest,
+        permit: Permit,
     ) -> None:
         if self._administer is None:
             raise InvalidArgumentError("access cannot be changed on this node")
-        self._administer(connection, request_id, request)
+        self._administer(connection, request_id, request, permit)
 
     async def _run_command(
         self,
         answering: Awaitable[native_pb2.ClusterCommandResponse],
         connection: NativeConnection,
         request_id: int,
-        request: native_pb2.ClusterCommandRequest,
+        permit: Permit,
     ) -> None:
         type_ = MessageType.CLUSTER_COMMAND
-        action, detail = "cluster_command", str(request).replace("\n", " ").strip()
         try:
             response = await answering
         except SsGovernError as error:
-            auditing.note(connection, action, error=error, detail=detail)
+            permit.end(error)
             connection.reply_error(type_, request_id, error_to_wire(error))
         else:
-            auditing.note(connection, action, detail=f"{detail}: {response.sentence}")
+            permit.detail += f": {response.sentence}"
+            permit.end()
             connection.reply(type_, request_id, response.SerializeToString())
         finally:
             self._commands_in_flight -= 1

@@ -17,8 +17,8 @@ from ssgovern.core.controller.access import BCRYPT_HASH, IMPORTED
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.runtime import Runtime
 from ssgovern.server.node.access.passwords import Passwords
-from ssgovern.server.service.access import TOKEN_PREFIX, Access, new_token
-from ssgovern.server.service.access_audit import AuditedChange, audited
+from ssgovern.server.service.access import new_token
+from ssgovern.server.service.guards import Permit
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -39,23 +39,18 @@ class Requester(Protocol):
     def flush(self) -> None: ...
 
 
-OnDone = Callable[[Requester, AuditedChange, SsGovernError | None], None]
-"""Called after each request with its connection, its change and its error, if any."""
-
-
 class _Waiting(NamedTuple):
     requester: Requester
     request_id: int
     request: native_pb2.AccessRequest
+    permit: Permit
 
 
 class AccessCommands:
     """The queue of access changes. Run `run` as a task to process it."""
 
-    def __init__(self, access: Access, decide: Decide, runtime: Runtime, on_done: OnDone) -> None:
-        self._access = access
+    def __init__(self, decide: Decide, runtime: Runtime) -> None:
         self._decide = decide
-        self._on_done = on_done
         self._runtime = runtime
         self.passwords = Passwords()
         self._waiting: deque[_Waiting] = deque()
@@ -63,18 +58,18 @@ class AccessCommands:
         self._lock = asyncio.Lock()
 
     def administer(
-        self, requester: Requester, request_id: int, request: native_pb2.AccessRequest
+        self,
+        requester: Requester,
+        request_id: int,
+        request: native_pb2.AccessRequest,
+        permit: Permit,
     ) -> None:
         """Queue a request; the response is sent later. Raises OverloadedError."""
         if len(self._waiting) >= limits.ACCESS_COMMANDS_MAX:
             raise OverloadedError(
                 "too many access changes are queued", limit=limits.ACCESS_COMMANDS_MAX
             )
-        if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
-            # The caller gave the whole token. Keep only its id, so that its secret appears in
-            # neither the response nor the audit log.
-            request.revoke_token = request.revoke_token.split("_")[1]
-        self._waiting.append(_Waiting(requester, request_id, request))
+        self._waiting.append(_Waiting(requester, request_id, request, permit))
         self._woken.set()
 
     async def run(self) -> None:
@@ -86,16 +81,15 @@ class AccessCommands:
                 await self._answer(self._waiting.popleft())
 
     async def _answer(self, waiting: _Waiting) -> None:
-        requester, request_id, request = waiting
-        change = audited(request, self._access.state)
+        requester, request_id, request, permit = waiting
         try:
             response = await self.ask(request)
         except SsGovernError as error:
-            self._on_done(requester, change, error)
+            permit.end(error)
             requester.reply_error(MessageType.ACCESS, request_id, error_to_wire(error))
         else:
-            target = change.target or response.sentence
-            self._on_done(requester, change._replace(target=target), None)
+            permit.subject = permit.subject or response.sentence
+            permit.end()
             requester.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         finally:
             requester.in_flight -= 1

@@ -131,9 +131,9 @@ _TEXTS = {
 TEXTS = {
     "telemetry_alarms": Text("Alarms", "告警"),
     "done_alarms_silence": Text("Silence alarms", "静默告警"),
-    "done_alarms_unsilence": Text("End the silence {name}", "结束静默 {name}"),
+    "done_alarms_end_silence": Text("End the silence {name}", "结束静默 {name}"),
     "done_alarms_add_receiver": Text("Add a receiver", "添加接收方"),
     "done_alarms_remove_receiver": Text("Remove the receiver {name}", "删除接收方 {name}"),
-    "done_alarms_test": Text("Test the receiver {name}", "测试接收方 {name}"),
+    "done_alarms_test_receiver": Text("Test the receiver {name}", "测试接收方 {name}"),
     **{f"telemetry_alarm_{key}": texts for key, texts in _TEXTS.items()},
 }

@@ -11,14 +11,14 @@ from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
-from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
+from ssgovern.capabilities.telemetry.alarms.serving import SILENCING
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.console.addresses import HOME
 from ssgovern.capabilities.telemetry.console.alarm_pages import one_alarm, receivers
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.alarm_pages.choices import choices
 from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import may, operations_of
-from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import check_name
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
@@ -84,12 +84,8 @@ class _AlarmActions:
     def __init__(self, site: Site) -> None:
         self._site = site
 
-    def _silencing(self, call: ConsoleCall) -> AlarmOperations:
-        return operations_of(self._site, reach_of(self._site, call, SILENCING))
-
     async def silence(self, call: ConsoleCall) -> Response:
         """Add a silence, from the form or from the button of an alarm."""
-        operations = self._silencing(call)
         given = call.query | {name: each[0].strip() for name, each in (await form_of(call)).items()}
         if (duration_ms := _DURATIONS_MS.get(given.get("for", ""))) is None:
             raise InvalidArgumentError(
@@ -104,21 +100,21 @@ class _AlarmActions:
             duration_ms=duration_ms,
             comment=given.get("comment", "")[: bodies.COMMENT_CHARS_MAX],
         )
-        added = await operations.silence(wanted, "" if call.who is None else call.who.name)
+        added = await operations_of(self._site, None).silence(self._site.actor(call), wanted)
         note_changed(call.scope, [(f"{added.service} {added.name}", "", given["for"])])
         return action_response(call.renderer.say("telemetry_alarm_did_silence"))
 
     async def end_silence(self, call: ConsoleCall) -> Response:
         """End a silence."""
-        await self._silencing(call).end_silence(call.names["silence"])
+        actor = self._site.actor(call)
+        await operations_of(self._site, None).end_silence(actor, call.names["silence"])
         return action_response(call.renderer.say("telemetry_alarm_did_end"))
 
     async def test(self, call: ConsoleCall) -> Response:
         """Send a test message."""
-        if self._site.access is not None:
-            self._site.access.check_everywhere(call.who, "admin")
+        actor = self._site.actor(call)
         give_time(call.scope, 4_000 * telemetry_limits.ALARMS_SEND_S)
-        result = await operations_of(self._site, None).test(call.names["receiver"])
+        result = await operations_of(self._site, None).test(actor, call.names["receiver"])
         outcome = call.renderer.say(f"telemetry_alarm_is_{result.status}")
         error = AlarmWords(call.renderer.language).sentence(result.error)
         sentence = ": ".join(filter(None, (call.names["receiver"], outcome, error)))

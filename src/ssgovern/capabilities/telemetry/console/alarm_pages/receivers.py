@@ -9,9 +9,8 @@ from functools import partial
 from starlette.responses import Response
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import bodies
+from ssgovern.capabilities.telemetry.alarms import bodies, guards
 from ssgovern.capabilities.telemetry.alarms.delivery.added_receivers import check_receiver
-from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.console.addresses import HOME
 from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import operations_of
 from ssgovern.errors import InvalidArgumentError
@@ -33,20 +32,14 @@ def add(site: Site) -> None:
     site.on("POST", f"/do{HOME}/receivers/{{receiver}}/remove", partial(_remove, site))
 
 
-def _as_admin(site: Site, call: ConsoleCall) -> AlarmOperations:
-    # A receiver makes collectors call an address, which a publisher of rules must not choose.
-    if site.access is not None:
-        site.access.check_everywhere(call.who, "admin")
-    return operations_of(site, None)
-
-
 async def _dialog(site: Site, call: ConsoleCall) -> Response:
-    _as_admin(site, call)
+    guards.ADD_RECEIVER.check(site.actor(call))
     return html(call.renderer.piece("telemetry_alarm_receiver_form", _TYPES))
 
 
 async def _add(site: Site, call: ConsoleCall) -> Response:
-    operations, say = _as_admin(site, call), call.renderer.say
+    guards.ADD_RECEIVER.check(site.actor(call))
+    operations, say = operations_of(site, None), call.renderer.say
     form = await form_of(call, len(bodies.RECEIVER_KEYS) + 1)
     name = form.get("name", [""])[0].strip()
     if not _NAME.fullmatch(name):
@@ -59,20 +52,18 @@ async def _add(site: Site, call: ConsoleCall) -> Response:
     check_receiver(change)
     if name in await operations.receivers():
         raise InvalidArgumentError(say("telemetry_alarm_receiver_exists", name=name), field="name")
-    return await _changed(call, operations, change)
+    return await _changed(site, call, change)
 
 
 async def _remove(site: Site, call: ConsoleCall) -> Response:
-    operations = _as_admin(site, call)
-    return await _changed(call, operations, bodies.ReceiverChange(name=call.names["receiver"]))
+    return await _changed(site, call, bodies.ReceiverChange(name=call.names["receiver"]))
 
 
-async def _changed(
-    call: ConsoleCall, operations: AlarmOperations, change: bodies.ReceiverChange
-) -> Response:
+async def _changed(site: Site, call: ConsoleCall, change: bodies.ReceiverChange) -> Response:
     """Make a change, and say whether the collector that sends the messages has taken it up."""
     give_time(call.scope, 1000 * int(_LISTED_S + 3 * limits.ALARMS_SEND_S))
-    missed, done = await operations.change_receiver(change), "added" if change.table else "removed"
+    operations, done = operations_of(site, None), "added" if change.table else "removed"
+    missed = await operations.change_receiver(site.actor(call), change)
     note_changed(call.scope, [(change.name, "", done)])
     say = partial(call.renderer.say, name=change.name)
     if missed:

@@ -16,12 +16,14 @@ from ssgovern import limits
 from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import Renderer, clock
+from ssgovern.server.service import access_audit as guards
 from ssgovern.server.service.access import check_password, role_names
-from ssgovern.server.service.access_audit import NEW_PASSWORD, grants_text
-from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.guards import Actor, Guard
 from ssgovern.server.service.roles import role_named
+from ssgovern.wire.pb import native_pb2
 
 Form = Mapping[str, Sequence[str]]
 """Submitted values by field name. A field may have several values."""
@@ -95,34 +97,29 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValue
     )
 
 
-def noted(wanted: AccessForm, state: AccessState) -> list[Changed]:
-    """Return a change's fields for the audit log, without secrets."""
-    roles = ", ".join(_roles(wanted))
-    match wanted.kind, wanted.action:
-        case "users", "add":
-            named = [("name", "", wanted.value("name"))]
-            return [*named, ("roles", "", roles)] if roles else named
-        case "users", "roles":
-            user = state.users.get(wanted.name)
-            return [("roles", ", ".join(user.roles) if user else "", roles)]
-        case "users", "password":
-            return [NEW_PASSWORD]
-        case "tokens", "add":
-            fields = (("note", wanted.value("note")), ("owner", wanted.value("owner")))
-            return [(name, "", value) for name, value in (("roles", roles), *fields) if value]
-        case "roles", "add" | "set":
-            name = wanted.name or wanted.value("name")
-            before = state.roles.get(name)
-            return [
-                ("name", "", name),
-                (
-                    "grants",
-                    grants_text(before.grants) if before else "",
-                    grants_text(_grants(wanted)),
-                ),
-            ]
-        case _:
-            return []
+class AccessFor(AccessAdministration):
+    """Changes users, tokens and roles for a caller of the console, through their guards."""
+
+    def __init__(self, registry: Registry, actor: Actor) -> None:
+        super().__init__(registry)
+        self._actor = actor
+
+    async def _ask(
+        self, request: native_pb2.AccessRequest, *, repeatable: bool = False
+    ) -> native_pb2.AccessResponse:
+        with guards.admit_to_access(self._actor, request) as permit:
+            response = await super()._ask(request, repeatable=repeatable)
+            permit.subject = permit.subject or response.sentence
+        return response
+
+
+def guard_of(kind: str, action: str) -> Guard:
+    """Return the guard of a form."""
+    if kind == "tokens":
+        return guards.REVOKE_TOKEN if action == "revoke" else guards.CREATE_TOKEN
+    if kind == "roles":
+        return guards.REMOVE_ROLE if action == "remove" else guards.SET_ROLE
+    return guards.REMOVE_USER if action == "remove" else guards.SET_USER
 
 
 async def change(

@@ -1,6 +1,6 @@
 """The actions of an operator in the console: each sends requests through the node's cluster client.
 
-Independent of HTTP. Every action is idempotent and returns a one-sentence result.
+Every action is idempotent and returns a one-sentence result.
 """
 
 from __future__ import annotations
@@ -8,21 +8,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from starlette.types import Scope
+from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.bilingual import Language
 from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.model import ServiceKey
+from ssgovern.model import SHARDS
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registering.registrar import InstanceRef
-from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.http.console.calls import ConsoleCall, key_of, number_of
+from ssgovern.server.api.http.console.rendering import part, service_url
+from ssgovern.server.api.http.console.site import Site, action_response
 from ssgovern.server.api.http.console.texts import say
+from ssgovern.server.api.http.endpoints.cluster import decide
 from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client
 from ssgovern.server.api.http.endpoints.writes import change
 from ssgovern.server.api.http.problems import RefusedError
-from ssgovern.server.api.http.request import CHANGED, WANTED, noted
-from ssgovern.server.service.audit import Changed
+from ssgovern.server.api.http.request import actor_of, caller_of
+from ssgovern.server.service.guards import Guard
+from ssgovern.server.service.node_guards import DRAIN, UPDATE
 from ssgovern.wire.pb import native_pb2
 
 
@@ -34,16 +37,16 @@ class ActionReport(NamedTuple):
     warning: str = ""
 
 
-async def on_instance(
-    cluster_client: ClusterClient,
-    scope: Scope,
-    language: Language,
-    target: InstanceRef,
-    action: str,
-    value: str,
-) -> ActionReport:
-    """Act on an instance and describe the result; record the changes in `scope`."""
-    id_ = target.id
+def guard_of(action: str) -> Guard:
+    """Return the guard of an action on instances."""
+    return DRAIN if action == "drain" else UPDATE
+
+
+async def on_instance(site: Site, call: ConsoleCall, id_: str, value: str = "") -> ActionReport:
+    """Act on an instance and describe the result."""
+    cluster_client, language = site.backend.cluster_client, call.renderer.language
+    target, action = InstanceRef(key_of(call), id_), call.names["action"]
+    actor = actor_of(site.access, call.scope, f"/do{service_url(target.key)}/{part(id_)}/{action}")
     match action:
         case "weight":
             try:
@@ -52,19 +55,19 @@ async def on_instance(
                 raise InvalidArgumentError(
                     f"weight {value[:50]!r} is not a number", field="weight"
                 ) from None
-            await change(cluster_client, scope, target, native_pb2.InstanceChange(weight=weight))
+            await change(cluster_client, actor, target, native_pb2.InstanceChange(weight=weight))
             return ActionReport(say(language, "did_weight", id=id_, weight=f"{weight:g}"))
         case "reset":
-            await change(cluster_client, scope, target, native_pb2.InstanceChange(reset=True))
+            await change(cluster_client, actor, target, native_pb2.InstanceChange(reset=True))
             return ActionReport(say(language, "did_reset", id=id_))
         case "enable" | "disable":
             wanted = native_pb2.InstanceChange(out_of_service=action == "disable")
-            await change(cluster_client, scope, target, wanted)
+            await change(cluster_client, actor, target, wanted)
             return ActionReport(say(language, f"did_{action}", id=id_))
         case "drain":
             patience_ms = limits.CONSOLE_DRAIN_MS
             delivery, removed = await drain_via_cluster_client(
-                cluster_client, scope, target, patience_ms, deregister=True
+                cluster_client, actor, caller_of(call.scope), target, patience_ms, deregister=True
             )
             outcome = "" if removed else "_changed" if delivery.complete else "_not_all"
             text = say(language, f"did_drain{outcome}", id=id_, n=delivery.lacking_total)
@@ -76,70 +79,39 @@ async def on_instance(
             raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
 
 
-class ActionResult(NamedTuple):
-    """The result of an action for one of several instances."""
-
-    id: str
-    changes: Sequence[Changed]
-    error: SsGovernError | None
-    report: ActionReport
-
-
-async def on_instances(
-    cluster_client: ClusterClient,
-    scope: Scope,
-    language: Language,
-    key: ServiceKey,
-    ids: Sequence[str],
-    action: str,
-) -> list[ActionResult]:
+async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> list[ActionReport]:
     """Act on several instances concurrently; one failure does not affect the others."""
-    outcomes: dict[str, ActionResult] = {}
 
-    async def act(id_: str) -> None:
-        # Copy the scope, so that each instance gets an audit entry with only its own changes.
-        own = {name: value for name, value in scope.items() if name not in (WANTED, CHANGED)}
-        error: SsGovernError | None = None
-        report = ActionReport("", is_complete=False)
+    async def act(id_: str) -> ActionReport:
         try:
-            report = await on_instance(
-                cluster_client, own, language, InstanceRef(key, id_), action, ""
-            )
-        except RefusedError as refused:
-            error = refused.error
-        except SsGovernError as failed:
-            error = failed
-        outcomes[id_] = ActionResult(id_, noted(own), error, report)
+            return await on_instance(site, call, id_)
+        except (RefusedError, SsGovernError) as failed:
+            error = failed.error if isinstance(failed, RefusedError) else failed
+            return ActionReport(f"{id_}: {call.renderer.fault(error)}", is_complete=False)
 
     async with TaskGroup() as tasks:
-        for id_ in dict.fromkeys(ids):
-            tasks.create_task(act(id_))
-    return [outcomes[id_] for id_ in dict.fromkeys(ids)]
+        acting = [tasks.create_task(act(id_)) for id_ in dict.fromkeys(ids)]
+    return [each.result() for each in acting]
 
 
-async def on_node(
-    cluster_client: ClusterClient, language: Language, node_id: int, action: str
-) -> str:
-    """Act on a node; return the controller's decision."""
-    registry = await cluster_client.registry()
+async def on_node(site: Site, call: ConsoleCall) -> Response:
+    """Act on a node, or make it a shard's primary. Only English has the controller's reason."""
+    node, action = number_of(call, "node"), call.names.get("action")
+    command, word = native_pb2.ClusterCommandRequest(), f"did_node_{action}"
     match action:
         case "leave":
-            decided = await registry.cluster_leave(node_id)
+            command.leave = node
         case "stay":
-            decided = await registry.cluster_stay(node_id)
+            command.stay = node
         case "controller":
-            decided = await registry.cluster_transfer_controller(node_id)
+            command.transfer_controller = node
+        case None:
+            # The controller rejects a number that is too high, if the message can hold it.
+            command.transfer.shard = min(number_of(call, "shard"), SHARDS)
+            command.transfer.to, word = node, "did_transfer"
         case _:
             raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
-    return _decided(language, decided, f"did_node_{action}", node=node_id)
-
-
-async def transfer(cluster_client: ClusterClient, language: Language, shard: int, to: int) -> str:
-    """Make a node the primary of a shard; return the controller's decision."""
-    decided = await (await cluster_client.registry()).cluster_transfer(shard, to)
-    return _decided(language, decided, "did_transfer", shard=shard, node=to)
-
-
-def _decided(language: Language, sentence: str, key: str, **values: object) -> str:
-    """Describe the controller's decision. Only the English text includes the reason."""
-    return sentence if language == "en" else say(language, key, **values)
+    decided = await decide(site.backend, site.actor(call), command)
+    if call.renderer.language != "en":
+        decided = call.renderer.say(word, node=node, shard=command.transfer.shard)
+    return action_response(decided)

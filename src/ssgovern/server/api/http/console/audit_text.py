@@ -1,11 +1,13 @@
 """Describes audit log entries in the reader's language.
 
-An entry records the name of a native request, or the method and path of an HTTP request. This
-module turns each known request into a phrase, and shows an unknown one as recorded. It does no I/O.
+The operation `AREA.VERB` has the phrase `done_AREA_VERB`. For an entry from before
+0.7, or of an installed package, the phrase follows from the request's name or path. An unknown
+request is shown as recorded. This module does no I/O.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from urllib.parse import unquote
 
 from ssgovern.server.api.http.console.extensions import extensions
@@ -28,8 +30,8 @@ for _method, _path, _word in (
     ("post", "/logout", "log_out"),
     ("post", _INSTANCES, "instances_register"),
     ("put", f"{_INSTANCES}/{{id}}", "instance_register"),
-    ("patch", f"{_INSTANCES}/{{id}}", "instance_change"),
-    ("delete", f"{_INSTANCES}/{{id}}", "instance_remove"),
+    ("patch", f"{_INSTANCES}/{{id}}", "instance_update"),
+    ("delete", f"{_INSTANCES}/{{id}}", "instance_deregister"),
     ("post", f"{_INSTANCES}/{{id}}/drain", "instance_drain"),
     ("post", "/api/v1/cluster/{action}", "cluster_{action}"),
     *(route for each in extensions() for route in each.audit_routes),
@@ -39,34 +41,46 @@ for _method, _path, _word in (
 
 def describe(renderer: Renderer, entry: native_pb2.AuditEntry) -> str:
     """Describe an entry's request, without its outcome."""
-    word, names = _read(entry)
-    key = f"done_{word}".replace("-", "_")
-    if key in TEXTS:
-        return renderer.say(key, **names)
+    if entry.action in ("get", "head") and entry.operation == "http.request":
+        return renderer.say("done_read", target=unquote(entry.target))
+    for word, names in _readings(entry):
+        if (key := f"done_{word}".replace("-", "_")) in TEXTS:
+            return renderer.say(key, **names)
     if entry.way == "native":
         return renderer.say("done_ask", what=entry.action.replace("_", " "))
     return f"{entry.action} {entry.target}"
 
 
-def _read(entry: native_pb2.AuditEntry) -> tuple[str, dict[str, str]]:
-    """Return the text key for an entry, and the values for its placeholders."""
+def _readings(entry: native_pb2.AuditEntry) -> Iterator[tuple[str, dict[str, str]]]:
+    """Yield the words that may have a phrase for an entry, with the values of its placeholders."""
     action, target = entry.action, entry.target
+    if entry.operation:
+        area, _, verb = entry.operation.partition(".")
+        yield _phrase(area, verb, entry.subject)
+        if area == "access":
+            yield verb, {"name": entry.subject}
     if entry.way != "native" and target.startswith("/"):
         if action in ("get", "head"):
-            return "read", {"target": unquote(target)}
-        found = _ROUTES.find(target)
-        if found is None or action not in found.by_method:
-            return "", {}
-        names = {name: unquote(part) for name, part in found.names.items()}
-        word = found.by_method[action].format(**names)
-        if names.keys() >= {"namespace", "group", "service"}:
-            names["service"] = f"{names['namespace']}/{names['group']}/{names['service']}"
-        return word, names
-    if action == "cluster_command":
+            yield "read", {"target": unquote(target)}
+        elif (found := _ROUTES.find(target)) is not None and action in found.by_method:
+            names = {name: unquote(part) for name, part in found.names.items()}
+            word = found.by_method[action].format(**names)
+            if names.keys() >= {"namespace", "group", "service"}:
+                names["service"] = f"{names['namespace']}/{names['group']}/{names['service']}"
+            yield word, names
+    elif action == "cluster_command":
         # The entry's detail begins with the name of the command.
-        return f"cluster_{entry.detail.partition(':')[0].partition(' ')[0]}", {}
-    if action in ("update", "deregister") and target:
-        service, _, id_ = target.rpartition("/")
-        word = "instance_change" if action == "update" else "instance_remove"
-        return word, {"service": service, "id": id_}
-    return action.replace(" ", "_"), {"name": target}
+        yield f"cluster_{entry.detail.partition(':')[0].partition(' ')[0]}", {}
+    elif action in ("update", "deregister") and target:
+        yield _phrase("instance", action, target)
+    else:
+        yield action.replace(" ", "_"), {"name": target}
+        verb, _, area = action.rpartition("_")
+        yield _phrase(area, verb, target)
+
+
+def _phrase(area: str, verb: str, subject: str) -> tuple[str, dict[str, str]]:
+    service, id_ = subject, "*"
+    if area == "instance" and subject.count("/") > 2:
+        service, _, id_ = subject.rpartition("/")
+    return f"{area}_{verb}", {"name": subject, "service": service, "id": id_}

@@ -9,7 +9,8 @@ header that other origins cannot send.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import Protocol
 from urllib.parse import urlencode
 
@@ -29,7 +30,6 @@ from ssgovern.errors import (
 from ssgovern.model import SHARDS, Reach, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console import (
@@ -67,10 +67,8 @@ from ssgovern.server.api.http.console.query_cache import QueryCache
 from ssgovern.server.api.http.console.rendering import (
     View,
     compile_templates,
-    part,
     points_json,
     renderers,
-    service_url,
     wrapped,
 )
 from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, action_response, html
@@ -79,7 +77,8 @@ from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import RefusedError, refusal
 from ssgovern.server.health.findings import Health
 from ssgovern.server.service.access import Access, Principal
-from ssgovern.server.service.audit import Changed
+from ssgovern.server.service.access_audit import NEW_PASSWORD
+from ssgovern.server.service.guards import Permit, forwarding
 from ssgovern.server.service.roles import ACTIONS, BUILT_IN
 from ssgovern.version import __version__
 
@@ -130,16 +129,6 @@ class ConsoleGate(Protocol):
     def check_csrf(self, headers: Mapping[str, str]) -> None:
         """Raise PermissionDeniedError if the CSRF token is missing or wrong."""
 
-    def note(
-        self,
-        scope: Scope,
-        path: str,
-        status: int,
-        error: SsGovernError | None,
-        changes: Sequence[Changed] = (),
-    ) -> None:
-        """Write a change or a rejection to the audit log."""
-
     async def confirm(self, user: str, password: str, scope: Scope) -> str:
         """Return the user's password hash if the password is correct, else an empty string."""
 
@@ -176,6 +165,7 @@ class Console:
         self._add_pages(self._site)
         self._add_handlers(self._site)
         search.add(self._site)
+        self._packages = [it.menu for it in extensions() if not it.package.startswith("ssgovern.")]
         for each in extensions():
             if each.pages:
                 as_component(each.pages)()(self._site)
@@ -190,8 +180,8 @@ class Console:
             self._on_instance,
         )
         site.on("POST", "/do/services/{namespace}/{group}/{service}/{action}", self._on_instances)
-        site.on("POST", "/do/nodes/{node}/{action}", self._on_node)
-        site.on("POST", "/do/shards/{shard}/transfer/{node}", self._transfer)
+        site.on("POST", "/do/nodes/{node}/{action}", partial(actions.on_node, site))
+        site.on("POST", "/do/shards/{shard}/transfer/{node}", partial(actions.on_node, site))
         for path in ("/{kind}/{action}", "/{kind}/{name}/{action}"):
             site.on("GET", f"/access{path}", self._access_form)
             site.on("POST", f"/do/access{path}", self._change_access)
@@ -275,7 +265,14 @@ class Console:
             if self._gate is not None:
                 self._gate.check_csrf(call.headers)
         handler = found.by_method["GET" if call.method == "HEAD" else call.method]
-        return await handler(named(call, found.names))
+        # An installed package's action checks its own right, and has its phrase in `audit_routes`.
+        package = next(
+            (each for each in self._packages if call.path.startswith(f"/do/{each}/")), ""
+        )
+        if package:
+            call.scope[reading.OPERATION] = f"{package}.console", call.path
+        with forwarding(is_guarded=bool(package)):
+            return await handler(named(call, found.names))
 
     def _failed(self, call: ConsoleCall, error: SsGovernError, picker: str = "") -> Response:
         """Return an error page."""
@@ -526,73 +523,25 @@ class Console:
         return Response(status_code=303, headers={"location": self._assets.address("icon.svg")})
 
     async def _on_instance(self, call: ConsoleCall) -> Response:
-        names = call.names
-        self._check(call, "write", key_of(call))
         weight = next(iter((await form_of(call)).get("weight", ())), "")
-        if names["action"] == "weight":
+        if call.names["action"] == "weight":
             call.scope[reading.WANTED] = [("weight", "", weight)]
-        did = await actions.on_instance(
-            self._backend.cluster_client,
-            call.scope,
-            call.renderer.language,
-            InstanceRef(key_of(call), names["instance"]),
-            names["action"],
-            weight,
-        )
+        did = await actions.on_instance(self._site, call, call.names["instance"], weight)
         told = f"{did.text}; {did.warning}" if did.warning else did.text
         return action_response(told, failed=bool(did.warning) or not did.is_complete)
 
     async def _on_instances(self, call: ConsoleCall) -> Response:
         key, action, renderer = key_of(call), call.names["action"], call.renderer
-        self._check(call, "write", key)
+        actions.guard_of(action).check(self._site.actor(call), key)
         if action not in ("enable", "disable", "drain"):
             raise NotFoundError(renderer.say("not_found_text"))
         ids = (await form_of(call, limits.CONSOLE_PAGE)).get("id", [])
-        call.scope[reading.WANTED] = [("instances", "", str(len(ids)))]
-        outcomes = await actions.on_instances(
-            self._backend.cluster_client, call.scope, renderer.language, key, ids, action
-        )
-        if self._gate is not None:
-            self._note_each(self._gate, call, key, outcomes)
-        failed = [
-            f"{each.id}: {renderer.fault(each.error)}" if each.error else each.report.text
-            for each in outcomes
-            if not each.report.is_complete
-        ]
-        warnings = sorted({each.report.warning for each in outcomes} - {""})
+        outcomes = await actions.on_instances(self._site, call, ids)
+        failed = [each.text for each in outcomes if not each.is_complete]
+        warnings = sorted({each.warning for each in outcomes} - {""})
         did = renderer.say(f"did_{action}_n", n=len(outcomes) - len(failed))
         return action_response(
             "; ".join([did, *failed, *warnings]), failed=bool(failed or warnings)
-        )
-
-    def _note_each(
-        self,
-        gate: ConsoleGate,
-        call: ConsoleCall,
-        key: ServiceKey,
-        outcomes: Sequence[actions.ActionResult],
-    ) -> None:
-        """Write a separate audit entry for each instance."""
-        for each in outcomes:
-            status = 200 if each.error is None else refusal(each.error)[0].status
-            path = f"/do{service_url(key)}/{part(each.id)}/{call.names['action']}"
-            gate.note(call.scope, path, status, each.error, each.changes)
-
-    async def _on_node(self, call: ConsoleCall) -> Response:
-        self._check_everywhere(call, "admin")
-        node, action = number_of(call, "node"), call.names["action"]
-        language = call.renderer.language
-        return action_response(
-            await actions.on_node(self._backend.cluster_client, language, node, action)
-        )
-
-    async def _transfer(self, call: ConsoleCall) -> Response:
-        self._check_everywhere(call, "admin")
-        shard, node = number_of(call, "shard"), number_of(call, "node")
-        return action_response(
-            await actions.transfer(
-                self._backend.cluster_client, call.renderer.language, shard, node
-            )
         )
 
     async def _access_form(self, call: ConsoleCall) -> Response:
@@ -616,18 +565,18 @@ class Console:
         return html(page)
 
     async def _change_access(self, call: ConsoleCall) -> Response:
-        self._check_everywhere(call, "admin")
-        names = call.names
+        names, actor = call.names, self._site.actor(call)
+        # The form's own messages tell about users and roles, so the guard comes before them.
+        access_forms.guard_of(names["kind"], names["action"]).check(actor)
         form = await form_of(call, access_forms.FIELDS_MAX)
         name = names.get("name", "")
         wanted = access_forms.AccessForm(names["kind"], name, names["action"], form, user_of(call))
-        call.scope[reading.WANTED] = access_forms.noted(wanted, self._access_state())
         if wanted.value("preset"):
             known = await self._site.namespaces.listed(call)
             access_forms.check_namespaces(wanted, known, call.renderer)
         done = await access_forms.change(
             wanted,
-            AccessAdministration(await self._backend.cluster_client.registry()),
+            access_forms.AccessFor(await self._backend.cluster_client.registry(), actor),
             call.renderer,
             self._wall_ms(),
             self._backend.runtime.random_bytes,
@@ -644,13 +593,14 @@ class Console:
         if gate is None or not user:
             raise PermissionDeniedError("only a user who logged in with a password can change it")
         wanted = access_forms.AccessForm("users", user, "password", await form_of(call), user)
-        call.scope[reading.WANTED] = access_forms.noted(wanted, self._access_state())
-        await access_forms.change_own_password(
-            wanted,
-            lambda password: gate.confirm(user, password, call.scope),
-            AccessAdministration(await self._backend.cluster_client.registry()),
-            call.renderer,
-        )
+        # The present password takes the place of a right.
+        with Permit(self._site.actor(call), "access.own_password", user, changes=[NEW_PASSWORD]):
+            await access_forms.change_own_password(
+                wanted,
+                lambda password: gate.confirm(user, password, call.scope),
+                AccessAdministration(await self._backend.cluster_client.registry()),
+                call.renderer,
+            )
         return Response(status_code=204)
 
     def _access_state(self) -> AccessState:

@@ -18,7 +18,9 @@ from ssgovern.server.api.http.console.rendering import View
 from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.console.views import UNSTEERED, ServiceFlag, Steered
 from ssgovern.server.api.http.port.routing import Routes
+from ssgovern.server.api.http.request import actor_of
 from ssgovern.server.service.access import Access
+from ssgovern.server.service.guards import Actor
 from ssgovern.transport.worker_queue import WorkerQueue
 
 Handler = Callable[[ConsoleCall], Awaitable[Response]]
@@ -163,6 +165,10 @@ class Site:
     def allows(self, call: ConsoleCall, action: str, key: ServiceKey) -> bool:
         """Whether the caller has a right to a service."""
         return self.access is None or self.access.allows(call.who, action, key)
+
+    def actor(self, call: ConsoleCall) -> Actor:
+        """Return the caller, for a guard."""
+        return actor_of(self.access, call.scope)
 
     def on(self, method: str, path: str, handler: Handler) -> None:
         """Add a form, fragment or action. Actions post to `/do/…`, previews to `/review/…`."""

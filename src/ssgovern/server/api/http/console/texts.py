@@ -748,6 +748,9 @@ OWN_TEXTS = {
     "outcome_not_found": Text("not found", "不存在"),
     "done_read": Text("Read {target}", "读取 {target}"),
     "done_ask": Text("Request {what}", "请求 {what}"),
+    "done_http_request": Text("Request {name}", "请求 {name}"),
+    "done_nacos_set_service": Text("Change the settings {name}", "更改设置 {name}"),
+    "done_nacos_set_namespace": Text("Change the namespace {name}", "更改命名空间 {name}"),
     "done_log_in": Text("Log in", "登录"),
     "done_log_out": Text("Log out", "退出"),
     "done_hello": Text("Connect", "连接"),
@@ -781,8 +784,8 @@ OWN_TEXTS = {
     "done_own_password": Text("Change own password", "修改自己的密码"),
     "done_instance_register": Text("Register {id} of {service}", "注册 {service} 的 {id}"),
     "done_instances_register": Text("Register an instance of {service}", "注册 {service} 的实例"),
-    "done_instance_change": Text("Change {id} of {service}", "更改 {service} 的 {id}"),
-    "done_instance_remove": Text("Remove {id} of {service}", "移除 {service} 的 {id}"),
+    "done_instance_update": Text("Change {id} of {service}", "更改 {service} 的 {id}"),
+    "done_instance_deregister": Text("Remove {id} of {service}", "移除 {service} 的 {id}"),
     "done_instance_weight": Text(
         "Set the weight of {id} of {service}", "调整 {service} 的 {id} 的权重"
     ),

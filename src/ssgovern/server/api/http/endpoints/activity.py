@@ -178,6 +178,8 @@ def _entry(each: native_pb2.AuditEntry) -> bodies.AuditEntry:
         who=each.who,
         origin=each.origin,
         way=each.way,
+        operation=each.operation,
+        subject=each.subject,
         action=each.action,
         target=each.target,
         outcome=each.outcome,

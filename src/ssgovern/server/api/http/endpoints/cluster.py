@@ -8,8 +8,11 @@ from __future__ import annotations
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.request import WHO, ApiRequest, note_changed, noted
+from ssgovern.server.api.http.request import WANTED, WHO, ApiRequest, actor_of, note_changed
+from ssgovern.server.service.guards import Actor
+from ssgovern.server.service.node_guards import admit_to_cluster
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
@@ -180,12 +183,20 @@ async def settings(context: ApiContext, request: ApiRequest) -> Answer:
 async def _command(
     context: ApiContext, request: ApiRequest, command: native_pb2.ClusterCommandRequest
 ) -> Answer:
-    decided = await context.backend.cluster_client.call(
-        MessageType.CLUSTER_COMMAND,
-        command,
-        native_pb2.ClusterCommandResponse,
-        repeatable=True,
-        timeout_ms=_COMMAND_MS,
-    )
-    note_changed(request.scope, [*noted(request.scope), ("decided", "", decided.sentence)])
-    return Answer(bodies.Decided(sentence=decided.sentence))
+    note_changed(request.scope, request.scope[WANTED])
+    actor = actor_of(context.access, request.scope)
+    return Answer(bodies.Decided(sentence=await decide(context.backend, actor, command)))
+
+
+async def decide(backend: Backend, actor: Actor, command: native_pb2.ClusterCommandRequest) -> str:
+    """Send a caller's command to the controller; return its decision."""
+    with admit_to_cluster(actor, command) as permit:
+        decided = await backend.cluster_client.call(
+            MessageType.CLUSTER_COMMAND,
+            command,
+            native_pb2.ClusterCommandResponse,
+            repeatable=True,
+            timeout_ms=_COMMAND_MS,
+        )
+        permit.changes = [("decided", "", decided.sentence)]
+    return decided.sentence

@@ -6,8 +6,6 @@ nodes. Invariant: no request waits for subscribers longer than its caller specif
 
 from __future__ import annotations
 
-from starlette.types import Scope
-
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
@@ -19,7 +17,9 @@ from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints import writes
 from ssgovern.server.api.http.endpoints.reads import key_of
 from ssgovern.server.api.http.endpoints.watching import position_in
-from ssgovern.server.api.http.request import ApiRequest, caller_of
+from ssgovern.server.api.http.request import ApiRequest
+from ssgovern.server.service.guards import Actor
+from ssgovern.server.service.node_guards import DRAIN
 
 _ANSWER_S = 1.0
 """Extra time for nodes to respond after the wait for subscribers has ended."""
@@ -69,16 +69,19 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
+    actor, target = writes.target_of(context, request, DRAIN)
+    may_read = actor.allows("read", target.key)
     delivery, removed = await drain_via_cluster_client(
         context.backend.cluster_client,
-        request.scope,
-        writes.target_of(request),
+        actor,
+        request.caller,
+        target,
         body.timeout_ms,
         deregister=body.deregister,
     )
     # A caller without read access to the service gets only counts, not the subscribers' names or
     # addresses.
-    lacking = delivery.lacking[: limits.HTTP_PAGE_DEFAULT] if request.may_read else ()
+    lacking = delivery.lacking[: limits.HTTP_PAGE_DEFAULT] if may_read else ()
     return Answer(
         bodies.Drained(
             applied=delivery.complete,
@@ -97,7 +100,8 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
 
 async def drain_via_cluster_client(
     cluster_client: ClusterClient,
-    scope: Scope,
+    actor: Actor,
+    caller: str,
     target: InstanceRef,
     timeout_ms: int,
     *,
@@ -107,7 +111,7 @@ async def drain_via_cluster_client(
 
     Return the delivery report and whether the instance was removed. It is removed only with
     `deregister`, and only if the delivery is complete. Raises OverloadedError, before changing
-    anything, if too many drains are in progress.
+    anything, if too many drains are in progress for the quota of `caller`.
     """
     key = target.key
 
@@ -117,11 +121,10 @@ async def drain_via_cluster_client(
             key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
         )
 
-    caller = caller_of(scope)
-    cluster_client.drains.check(caller, "requests to drain an instance wait at this node")
-    cluster_client.drains.acquire(caller)
-    try:
-        with writes.changing(cluster_client, scope, target) as registrar:
+    with writes.changing(cluster_client, DRAIN, actor, target) as registrar:
+        cluster_client.drains.check(caller, "requests to drain an instance wait at this node")
+        cluster_client.drains.acquire(caller)
+        try:
             return await registrar.drain(target, wait, deregister=deregister)
-    finally:
-        cluster_client.drains.release(caller)
+        finally:
+            cluster_client.drains.release(caller)

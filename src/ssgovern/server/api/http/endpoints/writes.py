@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from starlette.types import Scope
-
 from ssgovern.core.registry.entries import undecided
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -33,8 +31,23 @@ from ssgovern.server.api.http.endpoints.reads import (
     no_such_instance,
 )
 from ssgovern.server.api.http.problems import RefusedError
-from ssgovern.server.api.http.request import ApiRequest, note_changed, wanted_revision, wants_absent
+from ssgovern.server.api.http.request import (
+    ApiRequest,
+    actor_of,
+    note_changed,
+    wanted_revision,
+    wants_absent,
+)
+from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.events import changes_between
+from ssgovern.server.service.guards import Actor, Guard
+from ssgovern.server.service.node_guards import (
+    DEREGISTER,
+    REGISTER,
+    UPDATE,
+    admit_to_instance,
+    is_for_operators,
+)
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 # --- registering --------------------------------------------------------------------------
@@ -59,6 +72,7 @@ async def _register(
 ) -> Answer:
     key = key_of(request)
     check_instance_id(name)
+    permit = admit_to_instance(REGISTER, actor_of(context.access, request.scope), key, name)
     condition = _condition(request)
     secret = leases.shown(request.headers) or leases.new_secret(context)
     if not body.ephemeral and leases.HEADER in request.headers:
@@ -84,7 +98,8 @@ async def _register(
         registrar = leases.registrar_for(context, request)
     origin = str((request.scope.get("client") or ("", 0))[0])
     try:
-        result = await registrar.register(key, instance, lease, condition, origin=origin)
+        with permit:
+            result = await registrar.register(key, instance, lease, condition, origin=origin)
     except RevisionConflictError as error:
         raise RefusedError(error, 412) from None
     revision = result.instance_revision or result.revision
@@ -156,18 +171,18 @@ async def update(context: ApiContext, request: ApiRequest) -> Answer:
     """Change fields of an instance."""
     body = request.body
     assert isinstance(body, parameters.PatchAsk), "the operation declares this type"
+    actor, target = target_of(context, request, UPDATE, _change_of(body))
     if not body.model_fields_set:
         raise InvalidArgumentError("no field to change was given", field="body")
-    changed = await change(
-        context.backend.cluster_client, request.scope, target_of(request), _change_of(body)
-    )
+    may_read = actor.allows("read", target.key)
+    changed = await change(context.backend.cluster_client, actor, target, _change_of(body))
     instance = changed.instance
     return Answer(
         bodies.Updated(
             id=instance.id,
             revision=instance.revision,
             lease_ms=instance.lease_ms,
-            instance=instance_body(instance) if request.may_read else None,
+            instance=instance_body(instance) if may_read else None,
         ),
         str(instance.revision),
     )
@@ -192,12 +207,19 @@ def _change_of(body: parameters.PatchAsk) -> native_pb2.InstanceChange:
     return wanted
 
 
-def target_of(request: ApiRequest) -> InstanceRef:
-    """Return the instance that a request names."""
-    name = request.path["id"]
+def target_of(
+    context: ApiContext,
+    request: ApiRequest,
+    guard: Guard,
+    wanted: native_pb2.InstanceChange | None = None,
+) -> tuple[Actor, InstanceRef]:
+    """Return a request's caller and instance. A missing right is reported before other faults."""
+    actor, key, name = actor_of(context.access, request.scope), key_of(request), request.path["id"]
+    as_owner = leases.HEADER in request.headers and not is_for_operators(wanted)
+    admit_to_instance(guard, actor, key, name, as_owner=as_owner)
     check_instance_id(name)
-    key, secret = key_of(request), leases.shown(request.headers)
-    return InstanceRef(
+    secret = leases.shown(request.headers)
+    return actor, InstanceRef(
         key,
         name,
         None if secret is None else LeaseGrant(secret),
@@ -208,17 +230,27 @@ def target_of(request: ApiRequest) -> InstanceRef:
 
 @contextmanager
 def changing(
-    cluster_client: ClusterClient, scope: Scope, target: InstanceRef
+    cluster_client: ClusterClient,
+    guard: Guard,
+    actor: Actor,
+    target: InstanceRef,
+    wanted: native_pb2.InstanceChange | None = None,
 ) -> Iterator[Registrar]:
-    """Yield a `Registrar` whose changes are recorded for the audit.
+    """Pass a guard, and yield a `Registrar` whose changes are audited.
 
     If a precondition of the request fails inside the block, the response is HTTP 412.
     """
+    as_owner = target.lease is not None and not is_for_operators(wanted)
+    permit = admit_to_instance(guard, actor, target.key, target.id, as_owner=as_owner)
+    changes: list[Changed] = []
+
+    def on_changed(before: model_pb2.Instance, after: model_pb2.Instance | None) -> None:
+        changes.extend(changes_between(before, after))
+        permit.changes = changes
+
     try:
-        yield Registrar(
-            cluster_client,
-            on_changed=lambda before, after: note_changed(scope, changes_between(before, after)),
-        )
+        with permit:
+            yield Registrar(cluster_client, on_changed=on_changed)
     except RevisionConflictError as error:
         raise RefusedError(error, 412) from None
     except NotFoundError as error:
@@ -229,12 +261,12 @@ def changing(
 
 async def change(
     cluster_client: ClusterClient,
-    scope: Scope,
+    actor: Actor,
     target: InstanceRef,
     wanted: native_pb2.InstanceChange,
 ) -> native_pb2.UpdateResponse:
-    """Change an instance, and note the changed fields for the audit."""
-    with changing(cluster_client, scope, target) as registrar:
+    """Change an instance."""
+    with changing(cluster_client, UPDATE, actor, target, wanted) as registrar:
         return await registrar.update(target, wanted)
 
 
@@ -243,8 +275,8 @@ async def change(
 
 async def deregister(context: ApiContext, request: ApiRequest) -> Answer:
     """Remove an instance. A missing instance is an error only if the request has If-Match."""
-    target = target_of(request)
-    with changing(context.backend.cluster_client, request.scope, target) as registrar:
+    actor, target = target_of(context, request, DEREGISTER)
+    with changing(context.backend.cluster_client, DEREGISTER, actor, target) as registrar:
         answer = await registrar.deregister(target)
         if target.must_exist and not answer.removed:
             raise no_such_instance(target.key, target.id)

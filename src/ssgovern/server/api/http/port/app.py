@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import cache, lru_cache
 from typing import TypeAlias
+from urllib.parse import unquote
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
@@ -53,6 +54,7 @@ from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES, Refu
 from ssgovern.server.api.http.reference import REFERENCE_PATH, reference_page, reference_policy
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.server.api.http.sse import failure, not_now
+from ssgovern.server.service.guards import forwarding
 
 log = logging.getLogger("ssgovern.http")
 
@@ -70,6 +72,7 @@ _NO_STORE = {"cache-control": "no-store"}
 _REVALIDATE = {"cache-control": "no-cache"}
 _JSON = {"content-type": reading.JSON_MEDIA_TYPE}
 _READING = ("GET", "HEAD")
+_SMALL_BYTES = limits.HTTP_BODY_BYTES_MAX
 _EVENTS = {
     "content-type": reading.EVENTS_MEDIA_TYPE,
     **_NO_STORE,
@@ -169,8 +172,13 @@ class HttpApp:
             if status:
                 raise
             await _send(sending, 500, {"content-type": PROBLEM_MEDIA_TYPE}, _OUR_FAULT)
-        if self._gate is not None and (failure is not None or scope["method"] not in _READING):
-            self._gate.note(scope, raw_path, status, failure, reading.noted(scope))
+        except asyncio.CancelledError:
+            failure = OutcomeUnknownError("the request was interrupted")
+            raise
+        finally:
+            is_read = scope["method"] in _READING and not scope.get(reading.PERMITS)
+            if self._gate is not None and (failure is not None or not is_read):
+                self._gate.note(scope, raw_path, status, failure)
         if log.isEnabledFor(logging.DEBUG):
             spent_ms = (asyncio.get_running_loop().time() - began_s) * 1000.0
             client = scope["client"] or ("?", 0)
@@ -243,6 +251,9 @@ class HttpApp:
     ) -> None:
         """Answer a request for an operation of the open API."""
         method, gate = scope["method"], self._gate
+        if method not in _READING:
+            named = target.guards[0].operation if target.guards else target.id
+            scope[reading.OPERATION] = named, unquote("/".join(names.values()))
         # Authenticate before parsing anything else.
         principal = None if gate is None else gate.authenticate(scope, headers)
         if method not in _READING:
@@ -256,15 +267,16 @@ class HttpApp:
             headers=headers,
             scope=scope,
         )
-        if gate is not None and target.body_bytes_max > limits.HTTP_BODY_BYTES_MAX:
-            # Authorise before reading a large body.
+        is_small = int(headers.get("content-length", target.body_bytes_max)) <= _SMALL_BYTES
+        if gate is not None and target.body_bytes_max > _SMALL_BYTES and not is_small:
+            # A caller that its guard is sure to refuse must not make the node read a large body.
             gate.check(principal, target, request)
         if target.body is not None:
             request.body = await reading.body_of(
                 target.body, receive, headers, target.body_bytes_max
             )
             scope[reading.WANTED] = reading.wanted_of(request.body)
-        if gate is not None:
+        if gate is not None and not target.guards:
             gate.check(principal, target, request)
 
         def check() -> None:
@@ -275,8 +287,11 @@ class HttpApp:
         if query.waits:
             async with self._listeners.listening(check, receive):
                 answer = await target.handle(self.context, request)
-        else:
+        elif method in _READING:
             answer = await target.handle(self.context, request)
+        else:
+            with forwarding(is_guarded=not target.guards):
+                answer = await target.handle(self.context, request)
         if isinstance(answer, Stream):
             await self._stream(answer, method, receive, send, check)
         else:

@@ -46,9 +46,19 @@ from ssgovern.server.api.http.operation import (
 )
 from ssgovern.server.api.http.port.attempts import Attempts
 from ssgovern.server.api.http.problems import STATUSES
-from ssgovern.server.api.http.request import WHO, ApiRequest, cookie_in, headers_of
+from ssgovern.server.api.http.request import (
+    CHANGED,
+    OPERATION,
+    PERMITS,
+    WANTED,
+    WHO,
+    ApiRequest,
+    cookie_in,
+    headers_of,
+)
 from ssgovern.server.service.access import Access, Principal, wrong_login
 from ssgovern.server.service.audit import Audit, Changed
+from ssgovern.server.service.guards import Actor, Permit
 
 LOGIN_PATH, LOGOUT_PATH = "/login", "/logout"
 SIGN_ON_PATH = f"{LOGIN_PATH}/sso"
@@ -210,42 +220,35 @@ class Gate:
         secret = cookie_in(headers, self._cookie)
         return _key_of(secret) if secret else None
 
-    def note(
-        self,
-        scope: Scope,
-        path: str,
-        status: int,
-        error: SsGovernError | None,
-        changes: Sequence[Changed] = (),
-    ) -> None:
-        """Audit a write or a denied request. Successful renewals and polls are not audited."""
-        method = scope["method"]
+    def note(self, scope: Scope, path: str, status: int, error: SsGovernError | None) -> None:
+        """Audit each operation of a request, or else the request, if it is a write or is denied."""
+        if self._audit is None:
+            return
+        method, ended = scope["method"], list[tuple[str, Permit]](scope.get(PERMITS, ()))
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
         # Skip log-ins here: `note_log_in` audits them, because it knows the user name.
         done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)
-        reads = method in ("GET", "HEAD") or done
-        if self._audit is None or (reads and not refused):
-            return
-        principal: Principal | None = scope.get(WHO)
-        if WHO not in scope and not isinstance(error, UnauthenticatedError):
-            # The request was rejected before authentication (for example, for an unknown path), so
-            # try to identify the caller now.
-            with suppress(UnauthenticatedError, UnavailableError):
-                principal = self.who(headers_of(scope["headers"]))
-        if path == LOGOUT_PATH and principal is None and error is None:
-            return  # The caller was not logged in.
-        origin = _origin(scope)
+        if refused or not (ended or done or method in ("GET", "HEAD")):
+            principal: Principal | None = scope.get(WHO)
+            if WHO not in scope and not isinstance(error, UnauthenticatedError):
+                # The request was rejected before authentication, as for an unknown path.
+                with suppress(UnauthenticatedError, UnavailableError):
+                    principal = self.who(headers_of(scope["headers"]))
+            if path == LOGOUT_PATH and principal is None and error is None:
+                return  # The caller was not logged in.
+            unnamed = "access.log_out" if path == LOGOUT_PATH else "http.request", path
+            operation, subject = scope.get(OPERATION, unnamed)
+            ended.append(("", Permit(Actor(None, principal), operation, subject, error=error)))
         way = "http" if path.startswith(("/api/", "/metrics")) else "console"
-        self._audit.note(
-            principal,
-            origin,
-            way,
-            method.lower(),
-            path,
-            error=error,
-            detail=f"{status}",
-            changes=changes,
-        )
+        for own_path, each in ended:
+            # What a handler has noted belongs to its last operation.
+            noted = scope.get(CHANGED) if each is ended[-1][1] else None
+            if noted is None and each.changes is None:
+                noted = scope.get(WANTED)
+            assert not callable(each.changes), "only the native protocol defers them"
+            each.changes = [*(noted or ()), *(each.changes or ())]
+            each.detail = str(STATUSES[each.error.code] if each.error and not error else status)
+            each.write(self._audit, _origin(scope), way, method.lower(), own_path or path)
 
     def sends_to_login(self, method: str, path: str, headers: Mapping[str, str]) -> bool:
         """Return whether a page request must be redirected to the log-in form."""
@@ -336,7 +339,14 @@ class Gate:
         """Audit a change that a person's sign-on has made to their user or tokens."""
         if self._audit is not None:
             self._audit.note(
-                self.access.user(user), origin, "console", action, user, changes=changes
+                self.access.user(user),
+                origin,
+                "console",
+                action,
+                user,
+                changes=changes,
+                operation=f"access.{action}",
+                subject=user,
             )
 
     def note_log_in(self, user: str, origin: str, error: SsGovernError | None = None) -> None:
@@ -345,7 +355,16 @@ class Gate:
             who = None if error is not None else self.access.user(user)
             # Record only existing names: users sometimes type their password into the name field.
             named = user if user in self.access.state.users else ""
-            self._audit.note(who, origin, "console", "log in", named, error=error)
+            self._audit.note(
+                who,
+                origin,
+                "console",
+                "log in",
+                named,
+                error=error,
+                operation="access.log_in",
+                subject=named,
+            )
 
     async def _check_password(
         self, user: str, hashed: str, password: str, headers: Mapping[str, str], origin: str
