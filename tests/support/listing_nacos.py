@@ -30,7 +30,7 @@ class ListingNacos(ThreadingHTTPServer):
             "/v1/core/cluster/self": {"address": "a:8848"},
             "/v2/core/loader/current": {},
             "/v2/ns/client/list": [],
-            "/v1/cs/configs/listener": {"lisentersGroupkeyStatus": {}},
+            "/v1/cs/communication/configWatchers": {"lisentersGroupkeyStatus": {}},
         }
         """The answers that a test may replace."""
 

@@ -92,7 +92,11 @@ def test_equal_sides_may_finish_once_no_client_is_left(old: ListingNacos, ours: 
     meta = {"appName": "billing", "clientIp": "10.0.0.7", "labels": {"module": "config"}}
     for path, answer, named in (
         ("/v2/core/loader/current", {"1": {"metaInfo": meta}}, "clients (billing)"),
-        ("/v1/cs/configs/listener", {"lisentersGroupkeyStatus": {"10.0.0.8": ""}}, "(10.0.0.8)"),
+        (
+            "/v1/cs/communication/configWatchers",
+            {"lisentersGroupkeyStatus": {"10.0.0.8": ""}},
+            "(10.0.0.8)",
+        ),
         ("/v1/core/cluster/nodes", [{"address": "b:8848"}], "b:8848 are not listed"),
         ("/v2/core/loader/current", [], "no valid connections"),
     ):

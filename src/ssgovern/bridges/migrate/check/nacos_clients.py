@@ -1,6 +1,6 @@
 """Finds the programs that use an old Nacos now.
 
-A server lists only its own gRPC connections. Requests go only to the servers that the user has
+A server lists only its own clients. Requests go only to the servers that the user has
 named, so a cluster with further members counts as not checked.
 """
 
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from itertools import product
 from typing import Any
 
 from ssgovern.bridges.migrate.check.report import CheckReport, SideClient
@@ -24,13 +25,18 @@ _ROUTES_V3 = tuple(
     f"/v3/admin/core/{each}"
     for each in ("cluster/node/list", "cluster/node/self", "loader/current")
 )
+_SAMPLES_AT_ONCE = 16
+"""Nacos sleeps for 200 ms while it samples the listeners of an item."""
 
 
 class ClientSurvey:
     """One look at the clients. What it cannot read goes into the report."""
 
     def __init__(self, server: NacosServer, credentials: str, report: CheckReport) -> None:
-        self._server, self._credentials, self._report = server, credentials, report
+        self._server, self._report = server, report
+        self._members = [
+            NacosServer(server.http.only(it), credentials) for it in server.http.servers
+        ]
         self._is_v3 = False
         self._found: list[SideClient] = []
         self._connected: set[str] = set()
@@ -72,15 +78,12 @@ class ClientSurvey:
         of_all, of_self, of_connections = _ROUTES_V3 if self._is_v3 else _ROUTES
         members = objects_in(await self._server.get(of_all), "members")
         versions = [pairs_in(each.get("extendInfo")).get("version", "") for each in members]
-        if versions and all(each.startswith("1.") for each in versions):
-            # Nacos 1 has no gRPC.
-            return
+        has_grpc = not (versions and all(each.startswith("1.") for each in versions))
         missing = {text_in(each.get("address")) for each in members if each.get("state") != "DOWN"}
         connections: dict[str, dict[str, Any]] = {}
-        for each in self._server.http.servers:
-            one = NacosServer(self._server.http.only(each), self._credentials)
+        for one in self._members:
             itself = object_in(await one.get(of_self), "member")
-            listed = object_in(await one.get(of_connections), "connections")
+            listed = object_in(await one.get(of_connections), "connections") if has_grpc else {}
             missing.discard(text_in(itself.get("address")))
             for id_, connection in listed.items():
                 meta = object_in(object_in(connection, "connection").get("metaInfo"), "connection")
@@ -139,14 +142,19 @@ class ClientSurvey:
                 self._add(it.get("app") or it.get("appName"), it.get("agent"), address)
 
     async def _listeners(self, items: Iterable[NacosKey]) -> None:
-        path = "/v3/admin/cs/config/listener" if self._is_v3 else "/v1/cs/configs/listener"
+        # Nacos 2's route for a whole cluster calls this one, but for only a few items at a time.
+        path, servers = "/v1/cs/communication/configWatchers", self._members
+        if self._is_v3:
+            path, servers = "/v3/admin/cs/config/listener", [self._server]
 
-        async def addresses(key: NacosKey) -> dict[str, Any]:
+        async def addresses(asked: tuple[NacosKey, NacosServer]) -> dict[str, Any]:
+            key, server = asked
             query = item_names(key, is_v3=self._is_v3) | {"sampleTime": "1"}
-            answer = object_in(await self._server.get(path, query), "listeners")
+            answer = object_in(await server.get(path, query), "listeners")
             found = answer.get("listenersStatus") or answer.get("lisentersGroupkeyStatus")
             return object_in(found or {}, "listeners")
 
-        listening = {each for some in await for_each(items, addresses) for each in some}
+        found = await for_each(product(items, servers), addresses, _SAMPLES_AT_ONCE)
+        listening = {each for some in found for each in some}
         for address in sorted(listening - self._connected):
             self._add("", "HTTP listener", address)

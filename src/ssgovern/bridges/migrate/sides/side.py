@@ -89,7 +89,9 @@ class OldItemSource(Protocol):
         """Return the items that match `wanted` by their name in the old registry."""
 
 
-async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> list[R]:
+async def for_each(
+    items: Iterable[T], call: Callable[[T], Awaitable[R]], at_once: int = REQUESTS_AT_ONCE
+) -> list[R]:
     """Call a function for each item, a few at a time; return the results in item order.
 
     The first failure is raised after the running calls have ended, and no further call starts.
@@ -108,7 +110,7 @@ async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> lis
                 failures.append(error)
 
     async with TaskGroup() as tasks:
-        for _ in range(REQUESTS_AT_ONCE):
+        for _ in range(at_once):
             tasks.create_task(work())
     if failures:
         raise failures[0]
