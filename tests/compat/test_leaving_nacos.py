@@ -90,6 +90,8 @@ class Trial:
     def __init__(self, site: LeavingSite) -> None:
         self.site, self.operator = site, site.operator
         self.harm: dict[str, Harm] = {}
+        self.left_nacos: dict[str, set[str]] = {}
+        """For each step, the services whose list at Nacos lost an instance."""
         self.notes: list[str] = []
         self._acknowledged: dict[tuple[str, str], str] = {}
         self._numbers = itertools.count(1)
@@ -127,6 +129,7 @@ class Trial:
             at_nacos = left.pop(NACOS, set())
             at_nodes = set().union(*left.values())
             lost = fleet.losses.pop(LOST_FROM_LIST, 0)
+            self.left_nacos[name] = {service for service, _ in at_nacos}
             self.harm[name] = Harm(
                 sum(calls.values()), len(at_nodes), len(at_nacos), lost, served_s
             )
@@ -175,6 +178,8 @@ class Trial:
 
     def until_doctor_says(self, pattern: str) -> None:
         def said() -> str:
+            # Without a pause, the command would take a core from the bridge.
+            time.sleep(3)
             return self.operator.attempt(self.operator.command("doctor"))[1]
 
         wait_until(lambda: bool(re.search(pattern, said())), said, WAIT_S_MAX)
@@ -318,7 +323,8 @@ def test_a_company_leaves_nacos(site: LeavingSite, measured: list[str]) -> None:
         assert not harm.at_nodes, step
         assert harm.calls <= control.calls, step
         assert harm.at_clients <= control.at_clients, step
-        # When clients leave, Nacos drops all their instances before a copy can be written. In the
-        # control, a few clients are back before Nacos has sent the shorter list.
+        # Any cut makes Nacos drop the instances of all gRPC connections. In the control, a few
+        # clients are back before it has sent the shorter list, so that count is a little lower.
+        assert not trial.left_nacos[step] & {JAVA_14.service, "catalog", "seata-server"}, step
         if step not in ("switch", "switch again"):
             assert harm.at_nacos <= control.at_nacos, step

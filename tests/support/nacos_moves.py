@@ -403,6 +403,26 @@ def carry_operators_changes(move: Move) -> None:
         move.until(lambda: shown(old), [(8001, 1.0, "blue", True), (8002, 2.0, "green", True)])
 
 
+def free_clients_of_marks(move: Move) -> None:
+    """Java's client 1.4 adopts the metadata of its own copy, and may register with it in Nacos."""
+    old, new = move.old, move.new
+
+    def register(port: int, origin: str) -> None:
+        marks = {"ssg-origin": origin, "ssg-id": "a", "ssg-digest": "b"}
+        old.instance("POST", "orders", port, metadata=marks)
+
+    register(8001, "nacos/a")
+    with move.bridge("--hold", "0"):
+        move.until(lambda: new.ports("orders"), [(8001, True)])
+        register(8002, "ss-govern")
+        move.says(f"{HOST}:8002 (its original is gone)")
+        move.until(lambda: old.ports("orders"), [(8001, True)])
+        register(8003, "nacos/a")
+        move.until(lambda: new.ports("orders"), [(8001, True), (8003, True)])
+        register(8002, "ss-govern")
+        move.until(lambda: (8002, False) in old.ports("orders"), wanted=True)
+
+
 def survive_failures(move: Move, unused_port: int) -> None:
     """A killed bridge, a wrong password and a wrong address each delete nothing."""
     old, new = move.old, move.new
@@ -491,4 +511,5 @@ SCENARIOS = (
     refuse_stale_writes,
     guard_secrets_and_approvals,
     carry_operators_changes,
+    free_clients_of_marks,
 )

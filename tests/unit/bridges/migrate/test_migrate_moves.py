@@ -60,6 +60,10 @@ class World:
         self.nacos: dict[tuple[int, str], Entry] = {}
         self.ours: dict[tuple[int, str], Entry] = {}
         self.missed: dict[str, set[int]] = {"nacos": set(), "ours": set()}
+        self.stale_until_s: dict[int, float] = {}
+        """For each port, the time until which Nacos's catalogue shows no change of it."""
+        self._catalogue: list[PlacedInstance] = []
+        self.writes_to_nacos = 0
         self.restart_bridge()
         self.run(10)
         for each in self.missed.values():
@@ -128,7 +132,10 @@ class World:
         ]
 
     def _step(self) -> None:
-        lists, now_s = (self._listed(self.nacos), self._listed(self.ours)), self.now_s
+        stale = {port for port, until_s in self.stale_until_s.items() if self.now_s < until_s}
+        self._catalogue = [it for it in self._catalogue if it.instance.port in stale]
+        self._catalogue += [it for it in self._listed(self.nacos) if it.instance.port not in stale]
+        lists, now_s = (self._catalogue, self._listed(self.ours)), self.now_s
         for mirror, listed in zip((self.outward, self.inward), lists, strict=True):
             if self.is_new:
                 mirror.plan(None, listed, now_s)
@@ -148,6 +155,7 @@ class World:
         ):
             for change in mirror.plan(source.source, target.target, now_s):
                 key = change.copy.instance.port, slot
+                self.writes_to_nacos += mirror is self.outward
                 if isinstance(change, PutCopy):
                     entries[key] = Entry(as_placed(change.copy))
                 elif key in entries and entries[key].listed.origin:
@@ -176,6 +184,24 @@ def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
         assert world.originals("nacos" if world.is_at_nacos else "ours") == ports
     world.run(HOLD_S)
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
+
+
+def test_the_way_back_to_a_nacos_whose_lists_lag() -> None:
+    """Regression: a busy Nacos listed clients and the bridge's writes up to 90 s late."""
+    world = World(*[(CONNECTION, 1.0)] * 90, (HEARTBEATS, 1.0))
+    ports = [each.port for each in world.clients]
+    world.switch()
+    world.run(90)
+    world.missed["nacos"].clear()
+    world.writes_to_nacos = 0
+    world.stale_until_s = {port: world.now_s + late_s for late_s, port in enumerate(ports)}
+    world.switch()
+    world.run(1)
+    world.stale_until_s[ports[0]] = world.now_s + 60
+    world.run(240)
+    assert world.missed == {"nacos": set(), "ours": set()}
+    assert world.writes_to_nacos == 90
+    assert (world.originals("nacos"), world.serving("ours")) == (ports, ports)
 
 
 def test_copies_stay_while_clients_keep_arriving() -> None:

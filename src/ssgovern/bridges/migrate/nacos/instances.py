@@ -7,15 +7,25 @@ from collections.abc import Sequence
 
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection, SideLists, is_outage
 from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
-from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy, RemoveCopy
-from ssgovern.bridges.migrate.nacos.moves import CarryChanges, HandOver, Moves, PlacedInstance
+from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, RemoveCopy
+from ssgovern.bridges.migrate.nacos.moves import (
+    CarryChanges,
+    HandOver,
+    Lifespan,
+    Moves,
+    PlacedInstance,
+)
 from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
 from ssgovern.bridges.migrate.nacos.their_side import WholeNacos, as_placed
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, RegistrySource, for_each
 
-_NACOS_WRITES_MAX = 500
-"""How many copies one step writes to Nacos. A switch must not overload it, or delay the reads."""
+_NACOS_WRITES_MAX, _WRITING_S_MAX, _WRITES_PER_BATCH = 500, 1.5, 50
+"""How much one step writes to Nacos. A switch must not overload it, or delay the next read."""
+_DOUBLES_MAX = 10
+"""More copies than this stay beside their originals until a switch is over, because a busy
+server would push each removal to all subscribers.
+"""
 
 
 class WholeBridge(Bridge):
@@ -137,15 +147,28 @@ class WholeBridge(Bridge):
     async def _apply(
         self, direction: BridgeDirection, changes: Sequence[CopyChange], why_removed: str = ""
     ) -> None:
-        is_limited = direction.target is self.nacos and not (why_removed or self._is_dry)
-        if is_limited and len(changes) > _NACOS_WRITES_MAX:
+        if self._was_switching and sum(map(_is_double, changes)) > _DOUBLES_MAX:
+            changes = [each for each in changes if not _is_double(each)]
 
-            def urgency(change: CopyChange) -> tuple[bool, bool]:
-                is_double = not isinstance(change, PutCopy) and change.has_moved
-                return (self.nacos.title, change.copy.key) in self._refused, is_double
+        def urgency(change: CopyChange) -> tuple[bool, bool, bool]:
+            is_refused = (direction.target.title, change.copy.key) in self._refused
+            # The registration that such a client has left behind is about to become unhealthy.
+            can_wait = as_placed(change.copy).lifespan is not Lifespan.HEARTBEATS
+            return is_refused, _is_double(change), can_wait
 
-            changes = sorted(changes, key=urgency)[:_NACOS_WRITES_MAX]
-        await super()._apply(direction, changes, why_removed)
+        changes, clock = sorted(changes, key=urgency), asyncio.get_running_loop().time
+        if direction.target is not self.nacos or why_removed or self._is_dry or not changes:
+            await super()._apply(direction, changes, why_removed)
+            return
+        until_s = clock() + _WRITING_S_MAX
+        for at in range(0, min(len(changes), _NACOS_WRITES_MAX), _WRITES_PER_BATCH):
+            await super()._apply(direction, changes[at : at + _WRITES_PER_BATCH])
+            if clock() >= until_s:
+                break
+
+
+def _is_double(change: CopyChange) -> bool:
+    return isinstance(change, RemoveCopy) and change.has_moved
 
 
 def _all_placed(listed: Sequence[SideInstance] | None) -> list[PlacedInstance] | None:

@@ -14,6 +14,9 @@ A client of Nacos 1 sends heartbeats, and Nacos accepts them for a copy at its a
 client never registers again when it goes back, so its copy is *handed over*: it loses its marks,
 and stays for as long as the client's heartbeats keep it.
 
+A busy Nacos can list a change a minute late, so an edit ends when a list shows its effect, or when
+no client has moved for a whole hold.
+
 Invariants: only originals are sources, so copies never loop. Every edit ends within four holds.
 """
 
@@ -34,9 +37,13 @@ _EVIDENCE_S = 10.0
 """How long a move or a loss counts as a sign of a switch."""
 _SWITCH_SHARE = 0.1
 """The share of a side's addresses that must leave at once to count as a switch."""
+_SWITCH_MOVES = 3
+"""So many processes that are back in Nacos count as a switch too. Waiting for more could take
+longer than a node waits for a heartbeat.
+"""
 _HOLDS_MAX = 4
 _LAG_S = 3.0
-"""How long Nacos may take to list a write."""
+"""How long an idle Nacos may take to list a write."""
 _SWEEP_S = 6.0
 """Nacos looks for missing heartbeats every 5 s."""
 
@@ -219,7 +226,11 @@ class Moves:
                 for key, (each, since_s) in side.carried.items()
                 if key in side.present and now_s - since_s < _LAG_S
             }
-        self._stand_ins = _younger(self._stand_ins, now_s - self._hold_s)
+        self._stand_ins = {
+            key: it
+            for key, it in self._stand_ins.items()
+            if now_s < self._held_until_s(self._ours, it)
+        }
         for key, write in list(self.pending.items()):
             if isinstance(write, HandOver):
                 is_wanted = key in self._handed
@@ -242,7 +253,10 @@ class Moves:
         is_in_switch = gone.since_s < side.left_at_s + _EVIDENCE_S
         if not is_in_switch or gone.instance.lifespan is Lifespan.OTHER:
             return gone.since_s + LINGER_S
-        # Overloaded nodes admit the clients slowly, so each arrival starts the hold again.
+        return self._held_until_s(side, gone)
+
+    def _held_until_s(self, side: _Side, gone: _Timed) -> float:
+        # An overloaded server admits the clients slowly, so each arrival starts the hold again.
         latest_s = max(gone.since_s, side.left_at_s)
         return min(latest_s + self._hold_s, gone.since_s + _HOLDS_MAX * self._hold_s)
 
@@ -257,7 +271,9 @@ class Moves:
                 if each.lifespan in (Lifespan.CONNECTION, Lifespan.HEARTBEATS)
             ]
             beating = [each for each in clients if each.lifespan is Lifespan.HEARTBEATS]
-            if moved and len(moved) >= _SWITCH_SHARE * _count_processes(clients):
+            if moved and len(moved) >= min(
+                _SWITCH_MOVES, _SWITCH_SHARE * _count_processes(clients)
+            ):
                 self._expect_in_nacos(clients, now_s)
             elif _count_processes(failed) > max(1, _count_processes(beating) / 2):
                 self._expect_in_nacos(beating, now_s)
@@ -265,14 +281,16 @@ class Moves:
             if each.key in ours.present:
                 # It has probably crashed. If it has moved, its next heartbeat makes it healthy.
                 self._hand_over([ours.present[each.key]], now_s)
+        marked = {each.key for each in nacos.listed if each.origin} if self._handed else set()
         for key, (original, since_s) in list(self._handed.items()):
+            is_unlisted = key in marked and now_s - since_s < _HOLDS_MAX * self._hold_s
             here, there = ours.present.get(key), nacos.present.get(key)
             is_missed = there is not None and not there.instance.healthy
             is_overdue = now_s - since_s > original.silence_s + _LAG_S
             if here is not None and here.instance.healthy and (is_missed or is_overdue):
                 # The client has stayed with us, so a copy takes the place again.
                 ours.arrived[key] = now_s
-            elif now_s - since_s <= original.silence_s + _SWEEP_S:
+            elif is_unlisted or now_s - since_s <= original.silence_s + _SWEEP_S:
                 continue
             del self._handed[key]
             self._stand_ins.pop(key, None)

@@ -35,6 +35,7 @@ from ssgovern.bridges.migrate.sides.shapes import (
     unexpected,
 )
 from ssgovern.bridges.migrate.sides.side import for_each
+from ssgovern.model.copies import MARKS, ORIGIN
 from ssgovern.model.hosts import without_brackets
 from ssgovern.protocols.nacos.names import PUBLIC
 from ssgovern.protocols.nacos.service_settings import NO_CHECKER
@@ -233,6 +234,9 @@ def _hosts(clusters: object) -> tuple[NacosHost, ...]:
             ip = text_in(row.get("ip"))
             fields = {"healthy": row.get("valid"), **row}
             fields |= {"ip": without_brackets(ip), "clusterName": cluster}
+            if (metadata := pairs_in(row.get("metadata"))).get(ORIGIN, "").startswith("nacos/"):
+                # Java's client 1.4 has adopted the marks of its copy in ss-govern.
+                fields["metadata"] = {key: it for key, it in metadata.items() if key not in MARKS}
             hosts.append(NacosHost(nacos_instance(fields), ip))
     return tuple(hosts)
 

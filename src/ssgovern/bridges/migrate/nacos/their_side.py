@@ -30,12 +30,14 @@ from ssgovern.bridges.migrate.sides.nacos import nacos_cluster
 from ssgovern.bridges.migrate.sides.shapes import OUR_WEIGHT_OF_ONE, object_in
 from ssgovern.bridges.migrate.sides.side import NameFilter, lost_among
 from ssgovern.model import ServiceKey
-from ssgovern.model.copies import origin_of
+from ssgovern.model.copies import MARKS, origin_of
 from ssgovern.protocols.nacos.document import PROTOCOL
 from ssgovern.protocols.nacos.names import PUBLIC, NacosNames, their_group
 
 _NAMESPACES_S = 2.0
 """Nacos counts each namespace's items when it lists them, so the list is reused for this long."""
+_LAG_S_MAX = 120.0
+"""Nacos lists a change only when its push is due, which can take long while clients arrive."""
 _LIFETIMES = ("preserved.heart.beat.timeout", "preserved.ip.delete.timeout")
 _UNKNOWN_INSTANCE = (20404, 21003)
 _LEAVING = "ssg-leaving"
@@ -53,7 +55,7 @@ class WholeNacos:
 
     title = "Nacos"
     traits = TargetTraits(
-        lag_s=5.0, one_per_address=True, needs_port=True, ids_move=False, keeps_weight=True
+        lag_s=_LAG_S_MAX, one_per_address=True, needs_port=True, ids_move=False, keeps_weight=True
     )
 
     def __init__(self, reader: NacosReader, names: NacosNames, ttl_s: float) -> None:
@@ -72,6 +74,7 @@ class WholeNacos:
         self._is_persistent: dict[ServiceKey, bool] = {}
         self._written: dict[ServiceAddress, str] = {}
         """The digest of each copy that was written, but is not listed so yet."""
+        self._removed_at_s: dict[ServiceAddress, float] = {}
 
     def include(self, namespace: str) -> None:
         """Also read the namespace of Nacos that stands for one of ours."""
@@ -91,6 +94,8 @@ class WholeNacos:
         if (now_s := asyncio.get_running_loop().time()) - self._namespaces_at_s > _NAMESPACES_S:
             self.namespaces, self._namespaces_at_s = await self.reader.namespaces(), now_s
             self._ids |= dict.fromkeys(each.id for each in self.namespaces)
+        since_s = now_s - 2 * _LAG_S_MAX
+        self._removed_at_s = {key: at for key, at in self._removed_at_s.items() if at > since_s}
         found = {each.key: each for each in await self.reader.services(list(self._ids))}
         keys, left = our_keys(found, self.names)
         self.services = {ours: found[key] for ours, key in keys.items() if wanted(shown(ours))}
@@ -113,6 +118,7 @@ class WholeNacos:
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy."""
         copy = as_placed(copy)
+        self._removed_at_s.pop(copy.key, None)
         is_repeated = copy.digest in (self._written.get(copy.key), previous and previous.digest)
         lifetimes = dict.fromkeys(_LIFETIMES, str(self._ttl_ms))
         # A heartbeat would make an unhealthy copy healthy again, so such a copy is disabled.
@@ -134,6 +140,15 @@ class WholeNacos:
         there = [each.origin for each in listed if each.key == copy.key]
         if there and copy.origin not in there:
             return
+        if copy.key in self._removed_at_s and len(there) == 1 and not self._has_persistent(copy):
+            # Java's client 1.4 adopts the metadata of its copy, and registers with it after each
+            # removal. Without such a client, the instance stays unhealthy and expires.
+            kept = {
+                k: it for k, it in copy.instance.metadata.items() if k not in (*MARKS, *_LIFETIMES)
+            }
+            plain = replace(copy.instance, metadata=kept, healthy=False)
+            await self.hand_over(replace(copy, instance=plain))
+            return
         cluster: dict[str, str] = {}
         if len(there) > 1 and not self._has_persistent(copy):
             # Nacos forgets an operator's update 60 s after an instance with that address and
@@ -142,6 +157,7 @@ class WholeNacos:
             marks = {"metadata": json.dumps(dict(copy.instance.metadata))}
             await self._register(copy, _fields(copy, enabled=False) | marks | cluster)
         self._server.http.checked(await self._send("DELETE", copy, cluster))
+        self._removed_at_s[copy.key] = asyncio.get_running_loop().time()
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Send a heartbeat for each ephemeral copy; return those that Nacos no longer has."""
