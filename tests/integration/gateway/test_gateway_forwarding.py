@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from support.entry_gateway import HEAD, Gateway, documents_of, running_gateway
+from support.entry_gateway import HEAD, Gateway, Reply, documents_of, running_gateway
 from websockets.sync.client import connect
 
 from ssgovern.capabilities.rules.explaining import request_from
@@ -157,10 +157,26 @@ def test_a_body_beyond_the_limit_reaches_no_service(
         assert len(socket.recv(60)) == 2_000
 
 
-@pytest.mark.parametrize("more", ["", ", headers: {response: {set: {cache-control: public}}}"])
+@pytest.mark.parametrize(
+    "more",
+    [
+        "",
+        ", headers: {response: {set: {cache-control: public}}}",
+        ", headers: {request: {remove: [cookie, accept]}, response: {remove: [set-cookie]}}",
+        ", headers: {request: {set: {cookie: x=y, accept: text/html}}}",
+        ", headers: {request: {add: {cookie: x=y}}, response: {add: {set-cookie: x=y}}}",
+        ", headers: {response: {set: {set-cookie: x=y, cache-control: public}}}",
+        ", match: {path: /shop/*}, strip: /shop, rewrite-back: true",
+    ],
+)
 def test_a_rollout_keeps_a_browser_on_one_version(
     gateway: Gateway, ports: list[int], more: str
 ) -> None:
+    """No edit of the entry touches the gateway's cookie, and the edits still apply to others."""
+
+    def own_cookies(reply: Reply) -> list[str]:
+        return [each for each in reply.headers.get_all("set-cookie", []) if each != "x=y"]
+
     def step(number: int, old: int, new: int) -> None:
         split = f"[{{to: {{version: v0}}, weight: {old}}}, {{to: {{version: v1}}, weight: {new}}}]"
         rules = f"[{{note: ssg-browser-step={number}, split: {split}}}]"
@@ -169,16 +185,22 @@ def test_a_rollout_keeps_a_browser_on_one_version(
 
     def reached(cookie: str, accept: str) -> set[int]:
         headers = {"cookie": f"a=b; {cookie}", "accept": accept}
-        return {gateway.call("/", headers).seen["instance"] for _ in range(30)}
+        return {gateway.call("/shop/", headers).seen["instance"] for _ in range(30)}
 
     step(1, 1, 1)
-    pages = [gateway.call("/", {"accept": "text/html,*/*"}) for _ in range(30)]
+    pages = [gateway.call("/shop/", {"accept": "text/html,*/*"}) for _ in range(30)]
     assert all("private" in ",".join(each.headers.get_all("cache-control", [])) for each in pages)
-    cookie = {e.seen["instance"]: e.headers["set-cookie"].split(";")[0] for e in pages}[ports[1]]
-    assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[1]}
+    plain, framed = {each.seen["instance"]: own_cookies(each) for each in pages}[ports[1]]
+    for each in (framed, plain):
+        cookie, path, *_ = each.split("; ")
+        assert path == "Path=/"
+        assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[1]}
     assert reached("", "application/json") == {*ports[:2]}
-    plain = gateway.call("/").headers
-    assert (plain["set-cookie"], plain["cache-control"]) == (None, "public" if more else None)
+    script = gateway.call("/shop/", {"cookie": cookie, "x-reply-set-cookie": "x=y"})
+    assert own_cookies(script) == []
+    assert script.headers["cache-control"] == ("public" if "public" in more else None)
+    assert ("cookie" in script.seen) == ("set-cookie" in script.headers) == ("remove" not in more)
+    assert "ssg-browser" not in script.seen
     step(2, 1, 1)
     assert (reached(cookie, "*/*"), reached(cookie, "text/html")) == ({ports[1]}, {*ports[:2]})
     step(1, 1, 0)

@@ -3,6 +3,9 @@
 Its value names the step and the side. Only sides with a share have routes, so a stale or forged
 cookie reaches no other version. A page load with another step's cookie draws again, while the
 scripts of an open page stay on their side.
+
+The cookie is set in two forms, since a frame on another site accepts only a partitioned one, which
+needs HTTPS. The browser chooses, because a load balancer may hide its scheme from the gateway.
 """
 
 from __future__ import annotations
@@ -10,18 +13,24 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ssgovern.gateway.compiling.conditions import (
-    Condition,
-    cookie_in,
-    every,
-    header_fits,
-)
+from ssgovern.gateway.compiling.conditions import Condition, every, header_fits
 from ssgovern.gateway.compiling.model import digest
 from ssgovern.sdk.rules.language.items import BROWSER_STEP
 from ssgovern.sdk.rules.language.model import RouteRule, SplitSide
 
+BROWSER_HEADER = "ssg-browser"
+"""`page;` for a page load, and these cookies. `entry.lua` writes it before an entry's edits."""
 _COOKIE = "ssg-version-"
-_PAGE_LOAD = header_fits("accept", ("~.*text/html.*",))
+_FORMS = {
+    "plain": "{}={}; Path=/; HttpOnly; SameSite=Lax",
+    "framed": "{}-framed={}; Path=/; HttpOnly; SameSite=None; Secure; Partitioned",
+}
+_PAGE_LOAD = header_fits(BROWSER_HEADER, ("page;*",))
+COOKIES_AGAIN = [
+    {"header": {"key": "set-cookie", "value": f"%METADATA(ROUTE:{BROWSER_HEADER}:{form})%"}}
+    for form in _FORMS
+]
+"""For an entry that removes or replaces `Set-Cookie` after the route has added to it."""
 _HAS_COOKIE = (
     f"'set-cookie' in response.headers && response.headers['set-cookie'].contains('{_COOKIE}')"
 )
@@ -48,17 +57,20 @@ def keeps_browsers(route: RouteRule) -> bool:
 def visitors_of(route: RouteRule, side: SplitSide) -> list[Visitors]:
     """Return a side's kinds of requests. All sides' routes of one kind precede the next kind."""
     name, value = _COOKIE + digest(route.document), f"{digest(route.note)}.{digest(side.to)}"
-    headers = {
-        "set-cookie": f"{name}={value}; Path=/; HttpOnly; SameSite=Lax",
-        "cache-control": "private",
-    }
+    cookies = {form: text.format(name, value) for form, text in _FORMS.items()}
+    headers = [*(("set-cookie", each) for each in cookies.values()), ("cache-control", "private")]
     page = {
-        "response_headers_to_add": [{"header": {"key": k, "value": v}} for k, v in headers.items()]
+        "response_headers_to_add": [{"header": {"key": k, "value": v}} for k, v in headers],
+        "metadata": {"filter_metadata": {BROWSER_HEADER: cookies}},
     }
-    is_on_side = cookie_in(name, [f"*.{digest(side.to)}"])
+
+    def is_on_side(step: str) -> Condition:
+        cookie = rf"{name}(-framed)?={step}\.{digest(side.to)}"
+        return header_fits(BROWSER_HEADER, (f"~.*{cookie};.*",))
+
     return [
-        Visitors(every(_PAGE_LOAD, cookie_in(name, [value])), page, is_drawn=False),
+        Visitors(every(_PAGE_LOAD, is_on_side(digest(route.note))), page, is_drawn=False),
         Visitors(_PAGE_LOAD, page),
-        Visitors(is_on_side, is_drawn=False),
+        Visitors(is_on_side("[^;]*"), is_drawn=False),
         Visitors(),
     ]

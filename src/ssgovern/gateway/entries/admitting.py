@@ -13,7 +13,7 @@ from importlib.resources import files
 from ipaddress import IPv6Network
 from urllib.parse import unquote_plus
 
-from ssgovern.gateway.compiling.browsers import PRIVATE_WITH_COOKIE
+from ssgovern.gateway.compiling.browsers import COOKIES_AGAIN, PRIVATE_WITH_COOKIE
 from ssgovern.gateway.compiling.conditions import header_option
 from ssgovern.gateway.compiling.model import (
     ENABLED,
@@ -153,7 +153,10 @@ def _response_changes(entry: model.EntryRule) -> list[Resource]:
     changes += ({"append": _response_header(*each)} for each in edits.set)
     beside = {"append_action": "APPEND_IF_EXISTS_OR_ADD"}
     changes += ({"append": _response_header(*each) | beside} for each in edits.add)
-    if "cache-control" in (*edits.remove, *dict(edits.set)):
+    replaced = *edits.remove, *dict(edits.set)
+    if "set-cookie" in replaced:
+        changes += ({"append": each} for each in COOKIES_AGAIN)
+    if "cache-control" in replaced:
         changes.append({"append": PRIVATE_WITH_COOKIE})
     if entry.cors:
         # Otherwise a cache gives one origin's answer to another.

@@ -30,6 +30,8 @@ end
 local function outer_cookie(cookie, way)
   -- Browsers accept such a cookie only for the path `/`.
   if cookie:lower():find("^__host%-") then return cookie end
+  -- The gateway's own cookie must also reach scripts outside the prefix.
+  if cookie:find("^ssg%-version%-") then return cookie end
   return (cookie:gsub("(;%s*[Pp][Aa][Tt][Hh]=)(/[^;%s]*)", function(name, path)
     local covers_all = is_under(way.inner, (path:gsub("/$", "")))
     return name .. (outer_path(covers_all and way.inner or path, way) or path)

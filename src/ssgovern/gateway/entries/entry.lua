@@ -93,6 +93,16 @@ local function clean_baggage(headers)
   if kept[1] then headers:replace("baggage", table.concat(kept, ",")) else headers:remove("baggage") end
 end
 
+-- Saves the inputs of a rollout's routes (`browsers.py`) from the entry's edits.
+local function note_browser(headers)
+  local is_page = (headers:get("accept") or ""):find("text/html", 1, true)
+  local noted = {is_page and "page" or nil}
+  for cookie in (headers:get("cookie") or ""):gmatch("ssg%-version%-[%w=.-]+") do
+    noted[#noted + 1] = cookie
+  end
+  if noted[1] then headers:replace("ssg-browser", table.concat(noted, ";") .. ";") end
+end
+
 local function name_client(headers, client)
   headers:replace("x-forwarded-for", client)
   if headers:get("x-real-ip") then headers:replace("x-real-ip", client) end
@@ -142,7 +152,7 @@ end
 
 local NOT_ASKED = {["content-length"] = true, ["transfer-encoding"] = true, connection = true,
   upgrade = true, expect = true, ["accept-encoding"] = true, ["ssg-to"] = true, ["ssg-path"] = true,
-  ["ssg-ignored"] = true}
+  ["ssg-ignored"] = true, ["ssg-browser"] = true}
 local RELAYED = {":status", "content-type", "location", "www-authenticate", "set-cookie", "retry-after"}
 
 local function ask(request, headers, check)
@@ -289,6 +299,7 @@ function envoy_on_request(request)
   entries[id] = entry
   headers:replace("ssg-entry", entry.name)
   clean_baggage(headers)
+  note_browser(headers)
   if entry.is_behind_proxies then clean_forwarded(request, headers) end
   local mapped = (headers:get("x-forwarded-for") or ""):match("^::ffff:(%d+%.[%d.]+)$")
   if mapped then name_client(headers, mapped) end

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.rules.checking.expressions import literal_start
 from ssgovern.gateway.compiling.bounds import has_huge_expression
+from ssgovern.gateway.compiling.browsers import BROWSER_HEADER
 from ssgovern.gateway.compiling.compiler import TABLE
 from ssgovern.gateway.compiling.conditions import (
     PATH_HEADER,
@@ -120,7 +121,7 @@ def compile_gateway(
         "ignore_port_in_host_matching": True,
         "response_headers_to_add": [header_option("server", "envoy")],
         "request_headers_to_remove": [
-            *(HOST_HEADER, PATH_HEADER, IGNORED_HEADER),
+            *(HOST_HEADER, PATH_HEADER, IGNORED_HEADER, BROWSER_HEADER),
             *guard.table.get("request_headers_to_remove", ()),
         ],
         "virtual_hosts": [
