@@ -24,19 +24,27 @@ def body_length_handler() -> grpc.GenericRpcHandler:
         message_class(f"{_PACKAGE}.Processing{e}") for e in ("Request", "Response")
     )
 
+    def measured(message: bytes) -> tuple[bool, bool, int]:
+        # Only the size is kept, so that no copy of a body waits for its turn.
+        part = request.FromString(message)
+        body = part.request_body
+        return part.HasField("request_headers"), body.end_of_stream, len(body.body)
+
     async def answer(parts: AsyncIterator[Any], _: object) -> AsyncIterator[Any]:
-        async for part in parts:
-            if part.HasField("request_headers"):
+        async for is_head, is_whole, size in parts:
+            if is_head:
                 yield response(request_headers={})
-            elif part.request_body.end_of_stream:
-                length = {"key": LENGTH_HEADER, "raw_value": b"%d" % len(part.request_body.body)}
+                continue
+            if is_whole:
+                length = {"key": LENGTH_HEADER, "raw_value": b"%d" % size}
                 change = {"header_mutation": {"set_headers": [{"header": length}]}}
                 yield response(request_body={"response": change})
-            else:
-                yield response(request_body={})
+            # A body that is too large gets no answer: after one, Envoy drops an end that has
+            # arrived in the meantime. When the call ends instead, Envoy forwards all that it has.
+            return
 
     method: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(
-        answer, request.FromString, response.SerializeToString
+        answer, measured, response.SerializeToString
     )
     return grpc.method_handlers_generic_handler(
         f"{_PACKAGE}.ExternalProcessor", {"Process": method}

@@ -25,6 +25,7 @@ from ssgovern.gateway.entries.error_pages import read_error_pages
 from ssgovern.gateway.entries.gateway import GatewayOptions
 from ssgovern.gateway.envoy.binary import find_envoy
 from ssgovern.gateway.envoy.directory import AgentDirectory, held_in_turn
+from ssgovern.gateway.envoy.memory import default_heap_bytes
 from ssgovern.gateway.envoy.supervisor import EnvoySupervisor
 from ssgovern.gateway.envoy.trust import write_trust
 from ssgovern.model import ServiceKey, check_key
@@ -122,6 +123,14 @@ def _networks(
     help="Size of all headers of a request, or of a response.",
 )
 @click.option(
+    "--max-memory",
+    "memory_mib_max",
+    type=click.IntRange(64, 1 << 24),
+    metavar="MIB",
+    help="Envoy's memory, near which it ends uploads."
+    "  [default: half of the container's or machine's]",
+)
+@click.option(
     "--service", default="gateway", show_default=True, help="The service whose entries it serves."
 )
 @click.option("--zone", default="", help="Zone, for rules that prefer nearby instances.")
@@ -162,6 +171,7 @@ async def gateway(
     error_pages: Path | None,
     access_log: str | None,
     headers_kib_max: int,
+    memory_mib_max: int | None,
     service: str,
     zone: str,
     meta: dict[str, str],
@@ -202,6 +212,7 @@ async def gateway(
         announce("warning: nobody outside this container can reach the gateway: add --host 0.0.0.0")
     describe_probe(host, min(ports.values()))
     home = directory_for(state_dir, host, min(ports.values()))
+    heap_bytes = memory_mib_max << 20 if memory_mib_max else default_heap_bytes()
     binary = find_envoy(envoy)
     report = ConnectionReport("the gateway keeps serving what it knows", announce)
     features = reported_by("gateway", serves=service)
@@ -233,7 +244,12 @@ async def gateway(
         async with held_in_turn(home, announce) as directory:
             credentials = _credentials(certificates, recompose, directory)
             supervisor = EnvoySupervisor(
-                binary, directory, service, announce, concurrency=concurrency
+                binary,
+                directory,
+                service,
+                announce,
+                concurrency=concurrency,
+                heap_bytes_max=heap_bytes,
             )
             on_state = report.on_state_change
             registry = agent_client(target, directory, service, "gateway", zone, on_state)

@@ -32,6 +32,7 @@ from ssgovern.sdk.rules.language.matching import WILDCARD, spans_segments
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
 HEADERS, CORS, ORIGIN, GZIP = "ssg-headers", "ssg-cors", "ssg-origin", "ssg-gzip"
 BACK, AFFINITY, HOLD, LENGTH = "ssg-back", "ssg-affinity", "ssg-hold", "ssg-length"
+PAUSE = "ssg-pause"
 """The names of the filters."""
 _UNSHARED = re.compile(r"(^|,)\s*(private|no-cache|no-store)\s*(,|$)", re.IGNORECASE)
 

@@ -292,7 +292,8 @@ def _ways(
             # Envoy decides by a request's first route which filters it passes.
             settings |= callees[callee].host.get("typed_per_filter_config", {})
             if callees[callee].is_wsgi:
-                settings[admitting.HOLD] = settings[admitting.LENGTH] = ENABLED
+                holding = admitting.HOLD, admitting.LENGTH, admitting.PAUSE
+                settings |= dict.fromkeys(holding, ENABLED)
         return told, settings
 
     if not entry.sides:

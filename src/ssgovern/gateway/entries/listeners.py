@@ -29,6 +29,11 @@ LENGTH_HEADER = "ssg-length"
 """The length of a held body. Envoy does not let the agent set `content-length` itself."""
 IGNORED_HEADER = "ssg-ignored"
 """Tells the script that the request came with an `x-forwarded-for` that was removed."""
+_LACKS_LENGTH = every(
+    header_fits("content-length", ("!*",)),
+    header_fits(":method", ("!GET", "!HEAD", "!OPTIONS", "!CONNECT")),
+    header_fits("content-type", ("!application/grpc*",)),
+)
 _LOGGED = {
     "time": "%START_TIME%",
     "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
@@ -78,6 +83,10 @@ _STREAMED_TO_WSGI = (
         "gateway adds the length up to 16 MiB, except for gRPC and while its command restarts. Set "
         "`max-body` on the entry, or the metadata wsgi=false if the service reads such bodies"
     ),
+)
+_OUT_OF_MEMORY = (
+    "response.code_details.contains('overload')",
+    "the gateway ended this request, because its memory is nearly full. Raise --max-memory",
 )
 
 
@@ -216,17 +225,13 @@ def _filters(of_callees: Sequence[Resource]) -> list[Resource]:
         *of_callees,
         {"name": admitting.HOLD, "disabled": True, "typed_config": _body_length()},
         fixed(admitting.LENGTH, "header_mutation.v3.HeaderMutation", mutations=measured),
+        {"name": admitting.PAUSE, "disabled": True, "typed_config": _pause()},
         fixed("router", "router.v3.Router", is_off=False, suppress_envoy_headers=True),
     ]
 
 
 def _body_length() -> Resource:
     """Return the settings of the filter that holds a body for `body_lengths.py`."""
-    lacks_length = every(
-        header_fits("content-length", ("!*",)),
-        header_fits(":method", ("!GET", "!HEAD", "!OPTIONS", "!CONNECT")),
-        header_fits("content-type", ("!application/grpc*",)),
-    )
     settings = extension(
         "filters.http.ext_proc.v3.ExternalProcessor",
         grpc_service={"envoy_grpc": {"cluster_name": AGENT_CLUSTER}},
@@ -235,7 +240,17 @@ def _body_length() -> Resource:
         failure_mode_allow=True,
         message_timeout="5s",
     )
-    return only_for(lacks_length, settings)
+    return only_for(_LACKS_LENGTH, settings)
+
+
+def _pause() -> Resource:
+    """Return the settings of the filter that keeps an unfinished held body from being doubled.
+
+    The holding filter passes on its part of the body, and then the request's buffer. Without a
+    pause, the router would by then have copied that part into the buffer, for a retry.
+    """
+    delay = {"fixed_delay": "0.001s", "percentage": {"numerator": 100}}
+    return only_for(_LACKS_LENGTH, extension("filters.http.fault.v3.HTTPFault", delay=delay))
 
 
 def _cleaning(options: GatewayOptions) -> Resource:
@@ -280,6 +295,7 @@ def _logs(options: GatewayOptions) -> Iterator[Resource]:
         yield _access_log(options.access_log)
     yield warning_log(*_CHUNKED_BODY)
     yield warning_log(*_STREAMED_TO_WSGI)
+    yield warning_log(*_OUT_OF_MEMORY)
     yield cut_response_log()
     # A proxy in front may be an nginx that sends the file.
     if not options.trusted_proxies:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ssgovern.gateway.envoy.memory import with_bounded_heap
 from ssgovern.gateway.xds.resources import ADS, AGENT_CLUSTER, Json
 
 CONNECTIONS_MAX = 50_000
@@ -26,8 +27,10 @@ def pipe_cluster(name: str, socket: Path) -> Json:
     }
 
 
-def envoy_bootstrap(service: str, agent_socket: Path, admin_socket: Path) -> Json:
-    """Return Envoy's bootstrap."""
+def envoy_bootstrap(
+    service: str, agent_socket: Path, admin_socket: Path, heap_bytes_max: int = 0
+) -> Json:
+    """Return Envoy's bootstrap. By default, its heap has no bound."""
     http2 = {
         "@type": f"{_TYPE}upstreams.http.v3.HttpProtocolOptions",
         "explicit_http_config": {"http2_protocol_options": {}},
@@ -48,6 +51,9 @@ def envoy_bootstrap(service: str, agent_socket: Path, admin_socket: Path) -> Jso
             "max_active_downstream_connections": CONNECTIONS_MAX,
         },
     }
+    overload: Json = {"resource_monitors": [connections]}
+    if heap_bytes_max:
+        overload = with_bounded_heap(overload, heap_bytes_max)
     runtime = {
         f"re2.max_program_size.{each}_level": _REGEX_PROGRAM_MAX for each in ("error", "warn")
     }
@@ -75,7 +81,7 @@ def envoy_bootstrap(service: str, agent_socket: Path, admin_socket: Path) -> Jso
             },
         },
         "static_resources": {"clusters": [agent]},
-        "overload_manager": {"resource_monitors": [connections]},
+        "overload_manager": overload,
         "layered_runtime": {"layers": layers},
     }
 

@@ -41,6 +41,7 @@ class EnvoySupervisor:
         announce: Callable[[str], object],
         *,
         concurrency: int | None = None,
+        heap_bytes_max: int = 0,
         log_level: str = "error",
     ) -> None:
         """`concurrency` is the number of Envoy's workers; by default one for each core."""
@@ -50,6 +51,7 @@ class EnvoySupervisor:
         self._directory = directory
         self._service = service
         self._announce = announce
+        self._heap_bytes_max = heap_bytes_max
         self._options = ["--log-level", log_level]
         # `--cpuset-threads` ignores a container's CPU quota.
         concurrency = concurrency or min(cores_max(), os.cpu_count() or 1)
@@ -84,7 +86,9 @@ class EnvoySupervisor:
             self._announce(f"took over the running Envoy, process {pid}")
             return
         directory, path = self._directory, self._binary.path
-        bootstrap = envoy_bootstrap(self._service, directory.envoy_socket, directory.admin_socket)
+        bootstrap = envoy_bootstrap(
+            self._service, directory.envoy_socket, directory.admin_socket, self._heap_bytes_max
+        )
         directory.bootstrap.write_text(json.dumps(bootstrap))
         command = [
             *(str(path), "--config-path", str(directory.bootstrap), "--disable-hot-restart"),
