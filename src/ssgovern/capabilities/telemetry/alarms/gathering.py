@@ -6,6 +6,7 @@ content of an item leaves this module.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator
 
 from ssgovern.bilingual import Text
@@ -22,12 +23,13 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     RecentChange,
     StoredNotices,
 )
+from ssgovern.capabilities.telemetry.changes import ranking
 from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery, SystemChange
 from ssgovern.capabilities.telemetry.changes.items import ItemScan, changes_here
 from ssgovern.capabilities.telemetry.changes.listing import ChangeRights, list_changes
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
-from ssgovern.errors import UnavailableError
+from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
@@ -158,10 +160,29 @@ async def changes_before(
     found = await list_changes(service, cluster_client, query, ChangeRights())
     if found.missing and not found.changes:
         raise UnavailableError(found.missing[0])
-    suspects = list(filter(is_suspect, found.changes))[: limits.ALARMS_CHANGES_MAX]
+    suspects = list(filter(is_suspect, found.changes))
+    if any(wanted.service not in ranking.services_of(each) for each in suspects):
+        cleared = await _bystanders(service, cluster_client, query)
+        suspects = [each for each in suspects if each.service not in cleared]
     return bodies.ChangeList(
-        changes=list(map(_recent, suspects)), is_incomplete=bool(found.missing)
+        changes=list(map(_recent, suspects[: limits.ALARMS_CHANGES_MAX])),
+        is_incomplete=bool(found.missing),
     )
+
+
+async def _bystanders(
+    service: TelemetryService, cluster_client: ClusterClient, query: ChangesQuery
+) -> set[str]:
+    """Return the callees whose changes a message leaves out; none without complete counts."""
+    scope = query.model_dump(include={"namespace", "since", "until"})
+    try:
+        async with asyncio.timeout(_NODE_WAIT_MS / 1000):
+            graph = await service.ask(
+                cluster_client, ranking.graph_query(scope, query.service), None
+            )
+    except (TimeoutError, SsGovernError):
+        return set()
+    return set() if graph.missing else ranking.bystanders(graph, query.service)
 
 
 def is_suspect(change: SystemChange) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from urllib.parse import urlencode
 
 from ssgovern.bilingual import Catalog, Language, Text
@@ -14,6 +15,7 @@ _AFTER_MS = 15 * 60_000
 _SHARES = ("error-ratio", "refused-ratio", "cpu", "memory", "disk", "load", "gc-time")
 _DURATIONS = ("p50", "p95", "p99", "loop-lag", "gc-pause", "link-age")
 _BYTES = {"process-memory": "", "heap": "", "network": "/s", "disk-io": "/s"}
+_SIZES = ("B", "KiB", "MiB", "GiB", "TiB")
 
 _WORDS = (
     Text("firing", "告警"),
@@ -160,9 +162,15 @@ def amount_text(metric: str, value: float) -> str:
         return f"{round(value, 2):g}s" if value >= 1 else f"{value * 1000:.4g}ms"
     if metric in _BYTES:
         power = min(max(int(value).bit_length() - 1, 0) // 10, 4)
-        unit = ("B", "KiB", "MiB", "GiB", "TiB")[power]
-        return f"{value / 1024**power:.4g}{unit}{_BYTES[metric]}"
+        return f"{value / 1024**power:.4g}{_SIZES[power]}{_BYTES[metric]}"
     return f"{round(value, 2):g}{'/s' if metric == 'rate' else ''}"
+
+
+def threshold_in(condition: str) -> float | None:
+    """Return the amount in a stored condition, in milliseconds if it is a duration."""
+    factors = {"%": 0.01, "s": 1000} | {unit: 1024**power for power, unit in enumerate(_SIZES)}
+    parts = re.fullmatch(r"\w+ (-?[\d.]+(?:e[-+]\d+)?)([^/]*)(/s)?", condition)
+    return float(parts[1]) * factors.get(parts[2], 1) if parts else None
 
 
 def span_text(span_ms: float, language: Language = "en") -> str:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from pydantic import ValidationError
 
 from ssgovern.capabilities.telemetry.answers import CallEdge
-from ssgovern.capabilities.telemetry.changes import instances, limits
+from ssgovern.capabilities.telemetry.changes import instances, limits, ranking
 from ssgovern.capabilities.telemetry.changes.bodies import (
     ChangeScope,
     ChangeSource,
@@ -41,7 +41,6 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CALLEES_MAX = 200
-_HOPS_MAX, _EDGES_MAX = 5, 2_000
 
 
 class ChangeRights(NamedTuple):
@@ -96,7 +95,7 @@ async def list_changes(
         unmeasured = sorted(callee for caller, callee in pairs if caller == query.service)
         services.extend(unmeasured[:_CALLEES_MAX])
         if any(each.errors for each in near.edges if each.caller == query.service):
-            far = TopologyQuery(**times, around=query.service, depth=_HOPS_MAX, top=_EDGES_MAX)
+            far = ranking.graph_query(times, query.service)
             services.extend(behind_failures((await ask(far)).edges, query.service)[:_CALLEES_MAX])
         missing = [each.message for each in errors.values()]
         return SystemChanges(changes=[], more=near.more, missing=missing)
@@ -135,7 +134,7 @@ async def list_changes(
 def behind_failures(edges: Sequence[CallEdge], service: str) -> list[str]:
     """Follow the failing calls from a service, and return the callees of each service reached."""
     failing = {service}
-    for _ in range(_HOPS_MAX - 1):
+    for _ in range(ranking.HOPS_MAX - 1):
         failing |= {each.callee for each in edges if each.errors and each.caller in failing}
     return list(dict.fromkeys(each.callee for each in edges if each.caller in failing))
 

@@ -84,6 +84,8 @@ class LineChart(NamedTuple):
     has_days: bool
     window: TimeWindow
     step_ms: float
+    threshold: tuple[float, str] | None = None
+    """An alarm's threshold, as its y coordinate and its label."""
 
 
 class TimeAxis(NamedTuple):
@@ -101,11 +103,20 @@ class TimeAxis(NamedTuple):
         since_ms, until_ms = self.window
         return round(min(max(100 * (time_ms - since_ms) / (until_ms - since_ms), 0), 100), 2)
 
-    def chart(self, title: str, unit: ChartUnit, series: Mapping[str, Points]) -> LineChart:
+    def chart(
+        self,
+        title: str,
+        unit: ChartUnit,
+        series: Mapping[str, Points],
+        threshold: float | None = None,
+    ) -> LineChart:
         """Draw the first `LINES_MAX` series, whose points are in the order of time."""
         shown = {name: dict(points) for name, points in list(series.items())[:LINES_MAX]}
         most = max((value for each in shown.values() for value in each.values()), default=0)
-        top = _round_above(max(most, unit.least), unit.base)
+        top = _round_above(max(most, unit.least, threshold or 0), unit.base)
+        level = None
+        if threshold is not None and threshold >= 0:
+            level = round(100 - 100 * threshold / top, 1), unit.write(threshold)
         since_ms, until_ms = self.window
         range_s = (until_ms - since_ms) / 1000
         tick_ms = 1000 * next((s for s in _TICKS_S if s * _TICKS_MAX >= range_s), _TICKS_S[-1])
@@ -126,6 +137,7 @@ class TimeAxis(NamedTuple):
             range_s > 86_400,
             self.window,
             self.joined_ms,
+            level,
         )
 
     def _line(self, name: str, points: Mapping[int, float], top: float) -> ChartLine:

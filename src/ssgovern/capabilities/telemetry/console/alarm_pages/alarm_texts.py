@@ -98,7 +98,15 @@ _TEXTS = {
     "type_alertmanager": Text("Alertmanager", "Alertmanager"),
     "new_silence": Text("New silence", "新建静默期"),
     "empty_all": Text("Empty: all.", "留空表示全部。"),
-    "changes": Text("Changes to this service and those it calls", "此服务及其下游的变更"),
+    "changes": Text("Likeliest changes", "最可能相关的变更"),
+    "no_likely": Text("No change is known to be involved.", "没有发现与此告警相关的变更。"),
+    "other_changes": Text(
+        "Other changes to this service and those it calls ({n})", "此服务及其下游的其他变更（{n}）"
+    ),
+    "exception": Text("Commonest exception", "最常见的异常"),
+    "in_logs": Text("logged {n}× around the alarm's start", "告警开始前后记录了 {n} 次"),
+    "in_traces": Text("in a sample of the failed traces", "来自失败链路的抽样"),
+    "threshold": Text("threshold {bound}", "阈值 {bound}"),
     "no_changes": Text(
         "None in this time or in the hour before it.", "此时间段及其之前一小时内没有变更。"
     ),

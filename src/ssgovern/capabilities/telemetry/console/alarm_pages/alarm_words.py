@@ -24,6 +24,10 @@ class AlarmWords(NamedTuple):
         """Translate the name of a metric or of a kind of subject."""
         return wording.word_text(english, self.language)
 
+    def place(self, alarm: AlarmFacts) -> str:
+        """Name an alarm's service and subject."""
+        return wording.place_text(alarm, self.language)
+
     def sentence(self, english: str) -> str:
         """Translate a stored problem or detail."""
         return wording.AlarmSentence.translate(english, self.language)

@@ -1,4 +1,4 @@
-"""An alarm's own page: its state, the changes before it, its chart and its history."""
+"""An alarm's own page: what broke, what to undo, and the alarm's history."""
 
 from __future__ import annotations
 
@@ -9,11 +9,17 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
-from ssgovern.capabilities.telemetry.alarms.wording import own_metric_in
+from ssgovern.capabilities.telemetry.alarms.wording import own_metric_in, threshold_in
 from ssgovern.capabilities.telemetry.answers import CallPoint
+from ssgovern.capabilities.telemetry.changes import ranking
+from ssgovern.capabilities.telemetry.changes.limits import CHANGES_MAX
 from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
+from ssgovern.capabilities.telemetry.console.alarm_pages.causes import (
+    commonest_exception,
+    involved_callees,
+)
 from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
 from ssgovern.capabilities.telemetry.console.charts import (
     MARKS_MAX,
@@ -71,35 +77,61 @@ async def _fill(visit: PageVisit) -> None:
     visit.show("facts", "alarm_facts", alarm, present, rule, words, may_silence)
     shown = bodies.AlarmHistory(events=events[:_EVENTS_SHOWN], more=len(events) > _EVENTS_SHOWN)
     visit.show("history", "alarm_history", shown, words)
+    visit.show("heading", "alarm_heading", alarm, present, words)
+    starts = (e.fired_ms for e in events if 0 < e.fired_ms <= window.until_ms)
+    fired_ms = next(starts, 0)
+    if present and present.phase == "pending" and present.since_ms <= window.until_ms:
+        fired_ms = present.since_ms
     is_of_service = alarm.service != EVERY
-    marks = await _show_changes(visit, alarm, window) if is_of_service else []
+    marks = await _show_causes(visit, alarm, window, fired_ms) if is_of_service else []
     try:
         charts = await _sample_charts(visit, alarm, window, marks)
         charts += await _call_charts(visit, alarm, window, marks) if is_of_service else []
-        name = own_metric_in(alarm.metric or (rule.metric if rule else ""))
-        own = (
-            await charts_of_metric(visit, window, alarm.service, name, alarm.on, marks)
-            if name
-            else []
-        )
-        visit.show("chart", "alarm_charts", alarm, charts, "", own)
+        own = []
+        if name := own_metric_in(alarm.metric or (rule.metric if rule else "")):
+            stat, threshold = alarm.metric.removeprefix(name)[2:-1], threshold_in(alarm.condition)
+            levels = {} if threshold is None else {stat: threshold}
+            own = await charts_of_metric(
+                visit, window, alarm.service, name, alarm.on, marks, levels
+            )
+        first = 0 if own else 1
+        visit.show("chart", "alarm_charts", alarm, charts[:first], "", own)
+        visit.show("more-charts", "alarm_charts", alarm, charts[first:], "")
     except SsGovernError as error:
         visit.show("chart", "alarm_charts", alarm, (), visit.call.renderer.fault(error))
 
 
-async def _show_changes(visit: PageVisit, alarm: AlarmFacts, window: TimeWindow) -> list[ChartMark]:
-    """List the changes in the page's range and shortly before it; return the charts' marks."""
+async def _show_causes(
+    visit: PageVisit, alarm: AlarmFacts, window: TimeWindow, fired_ms: int
+) -> list[ChartMark]:
+    """Show the commonest exception and the changes; return the charts' marks."""
     # Imported here, so that a node does not have to load the rule language at startup.
     from ssgovern.capabilities.telemetry.alarms.gathering import is_suspect
 
-    earlier = window._replace(since_ms=window.since_ms - limits.ALARMS_CHANGES_MS)
-    found = await changes_in(visit, earlier, alarm.service, MARKS_MAX, callees=True)
-    found = found.model_copy(update={"changes": list(filter(is_suspect, found.changes))})
+    since_ms = min(window.since_ms, fired_ms or window.since_ms) - limits.ALARMS_CHANGES_MS
+    earlier = window._replace(since_ms=since_ms)
+    found = await changes_in(visit, earlier, alarm.service, CHANGES_MAX, callees=True)
+    changes, involved = list(filter(is_suspect, found.changes)), {alarm.service}
+    may_trace, fault = may(visit.site, visit.call, "telemetry-read"), ""
+    try:
+        if fired_ms and any(alarm.service not in ranking.services_of(each) for each in changes):
+            involved |= await involved_callees(visit, alarm, fired_ms, may_trace=may_trace)
+        if fired_ms and may_trace and (thrown := await commonest_exception(visit, alarm, fired_ms)):
+            visit.show("exception", "alarm_exception", thrown)
+    except SsGovernError as error:
+        fault = visit.call.renderer.fault(error)
+    # The page's range is that of its charts, not of this evidence.
+    visit.covered = None
+    likely = ranking.likeliest(changes, involved, fired_ms)
+    others = [each for each in changes if each not in likely][: MARKS_MAX - len(likely)]
+    shown = sorted((*likely, *others), key=lambda each: -each.time_ms)
+    more = found.more or len(shown) < len(changes)
+    found = found.model_copy(update={"changes": shown, "more": more})
     may_undo = may(visit.site, visit.call, "config-publish")
     marks = [each for each in marks_of(visit, found) if each.time_ms >= window.since_ms]
-    numbers = {each.id: len(marks) - n for n, each in enumerate(found.changes[: len(marks)])}
-    rows = await visit.rendered("change_rows", found.changes, may_undo, numbers)
-    visit.show("changes", "alarm_changes", found, rows)
+    numbers = {each.id: len(marks) - n for n, each in enumerate(shown[: len(marks)])}
+    rows = [await visit.rendered("change_rows", e, may_undo, numbers) for e in (likely, others)]
+    visit.show("changes", "alarm_changes", found, *rows, len(others), fault)
     return marks
 
 
@@ -111,7 +143,9 @@ async def _sample_charts(
 
     machine = alarm.subject if alarm.on == "machine" else ""
     if quantity := (OF_MACHINES if machine else OF_PROCESSES).get(alarm.metric):
-        return await charts_of_quantity(visit, window, quantity, alarm.service, machine, marks)
+        return await charts_of_quantity(
+            visit, window, quantity, alarm.service, machine, marks, threshold_in(alarm.condition)
+        )
     return []
 
 
@@ -137,7 +171,10 @@ async def _call_charts(
     axis = TimeAxis(window, found.step_ms, marks)
     return [
         axis.chart(
-            title, unit, {metric * (title == "latency"): [(e.time_ms, value(e)) for e in points]}
+            title,
+            unit,
+            {metric * (title == "latency"): [(e.time_ms, value(e)) for e in points]},
+            threshold_in(alarm.condition) if metric == alarm.metric else None,
         )
         for title, metric, unit, value in drawn
         if points
@@ -147,7 +184,7 @@ async def _call_charts(
 PAGE = TelemetryPage(
     "alarm",
     "alarms",
-    ("facts", "changes", "chart", "history"),
+    ("heading", "facts", "exception", "changes", "chart", "more-charts", "history"),
     _fill,
     ("1h", "15m", "6h", "24h", "7d"),
 )

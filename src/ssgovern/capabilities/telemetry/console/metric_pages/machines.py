@@ -120,6 +120,7 @@ async def charts_of_quantity(
     service: str,
     machine: str,
     marks: Sequence[ChartMark],
+    threshold: float | None,
 ) -> list[LineChart]:
     """Return the chart of one quantity, of a machine or else of a service's instances."""
     senders: Sequence[SampledMachine | SampledRuntime]
@@ -131,7 +132,8 @@ async def charts_of_quantity(
         senders = (await visit.ask(RuntimesQuery(**scope, top=_SENDERS_MAX))).runtimes
     known = measures.OF_MACHINES if machine else measures.OF_RUNTIMES
     shown = [each for each in known if (each.of or each.key) == quantity]
-    return (await _charts(visit, window, scope, _rows(senders, window, shown), shown, marks))[0]
+    rows = _rows(senders, window, shown)
+    return (await _charts(visit, window, scope, rows, shown, marks, threshold))[0]
 
 
 def _rows(
@@ -165,6 +167,7 @@ async def _charts(
     rows: Sequence[SenderRow],
     shown: Sequence[Measure],
     marks: Sequence[ChartMark] = (),
+    threshold: float | None = None,
 ) -> tuple[list[LineChart], bool]:
     """Return a chart for each available measure, and whether any lines were omitted."""
     charts, is_cut = [], len(rows) > LINES_MAX
@@ -181,7 +184,7 @@ async def _charts(
         if step_ms:
             lines = _lines(series, measure, ranks)
             axis = TimeAxis(window, _joined_ms(list(lines.values()), step_ms), marks)
-            charts.append(axis.chart(measure.key, measure.unit, lines))
+            charts.append(axis.chart(measure.key, measure.unit, lines, threshold))
     return charts, is_cut
 
 

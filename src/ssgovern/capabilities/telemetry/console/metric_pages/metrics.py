@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.console import formats
@@ -55,8 +55,12 @@ async def charts_of_metric(
     name: str,
     by: str,
     marks: Sequence[ChartMark],
+    thresholds: Mapping[str, float] = {},
 ) -> list[MetricChart]:
-    """Draw a metric. There are several charts if its senders disagree on its kind or unit."""
+    """Draw a metric. There are several charts if its senders disagree on its kind or unit.
+
+    `thresholds` are by an alarm's `stat`. One is drawn only if the chart shows that figure.
+    """
     scope = visit.scope(window) | {"service": service, "name": name, "by": by}
     found = await visit.ask(AppMetricsQuery(**scope, points=_POINTS, top=LINES_MAX))
     axis, charts = TimeAxis(window, found.step_ms, marks), []
@@ -67,12 +71,15 @@ async def charts_of_metric(
             metric.kind, "p95" if has_buckets else "mean"
         )
         lines = {each.name: _points(each, shows) for each in metric.lines}
+        factors = {shows: 1}
         if metric.kind == "counter":
-            unit = _PER_MINUTE
+            unit, factors = _PER_MINUTE, {"per-minute": 1, "per-second": 60}
         elif has_buckets and not by:
             shows = "spread"
             lines = {each: _points(metric.lines[0], each) for each in ("mean", "p50", "p95", "p99")}
-        chart = axis.chart(f"{metric.kind}-{name}-{metric.unit}".encode().hex(), unit, lines)
+            factors = dict.fromkeys(lines, 1)
+        level = next((factors[stat] * e for stat, e in thresholds.items() if stat in factors), None)
+        chart = axis.chart(f"{metric.kind}-{name}-{metric.unit}".encode().hex(), unit, lines, level)
         charts.append(MetricChart(metric, chart, shows, found.more))
     return charts
 

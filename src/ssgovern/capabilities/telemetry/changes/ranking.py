@@ -1,0 +1,86 @@
+"""Decides which changes are the likely causes of an alarm. Pure.
+
+Invariant: another service's change is likely only with evidence that the bad calls reach it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.answers import CallGraph, CallTree, NamedCalls
+from ssgovern.capabilities.telemetry.changes.bodies import SystemChange
+from ssgovern.capabilities.telemetry.queries import TopologyQuery
+
+HOPS_MAX, _EDGES_MAX = 5, 2_000
+_LIKELY_MAX = 2
+_ROUTES_MAX = 3
+_SHARE_MIN = 0.1
+"""A callee or a route must account for this share of the failures, or of the time."""
+
+
+def graph_query(scope: Mapping[str, Any], service: str) -> TopologyQuery:
+    """Return the query for the calls along which failures can have reached a service."""
+    return TopologyQuery(**scope, around=service, depth=HOPS_MAX, top=_EDGES_MAX)
+
+
+def services_of(change: SystemChange) -> set[str]:
+    """Return the services to which a change applies."""
+    return {change.service, *change.readers} - {""}
+
+
+def _failures_min(graph: CallGraph, service: str) -> float:
+    return _SHARE_MIN * sum(each.errors for each in graph.services if each.service == service)
+
+
+def failing_callees(graph: CallGraph, service: str) -> set[str]:
+    """Return the services that a chain of failing calls reaches."""
+    least = _failures_min(graph, service)
+    edges = [each for each in graph.edges if each.errors > least]
+    reached = {service}
+    while more := {each.callee for each in edges if each.caller in reached} - reached:
+        reached |= more
+    return reached - {service}
+
+
+def bystanders(graph: CallGraph, service: str) -> set[str]:
+    """Return the callees that get too few calls to explain a service's failures."""
+    least, callers = _failures_min(graph, service), {service, *failing_callees(graph, service)}
+    edges = [each for each in graph.edges if each.caller in callers]
+    return {e.callee for e in edges} - {e.callee for e in edges if e.calls >= least} - callers
+
+
+def failing_routes(routes: Sequence[NamedCalls]) -> list[NamedCalls]:
+    """Return the routes with the most failures."""
+    least = _SHARE_MIN * sum(each.errors for each in routes)
+    return sorted((e for e in routes if e.errors > least), key=lambda e: -e.errors)[:_ROUTES_MAX]
+
+
+def callees_of(route: NamedCalls, tree: CallTree) -> set[str]:
+    """Return a failing route's callees, since a good status may come with an unusable response."""
+    least = _SHARE_MIN * route.errors / route.calls
+    return {each.service for each in tree.hops if each.per_request >= least and not each.is_queued}
+
+
+def slow_callees(tree: CallTree) -> set[str]:
+    """Return the services in which requests spend much of their time."""
+    return {each.service for each in tree.hops if each.share >= _SHARE_MIN}
+
+
+def likeliest(
+    changes: Sequence[SystemChange], involved: Collection[str], fired_ms: int
+) -> list[SystemChange]:
+    """Return the likely causes among changes, which are the newest first."""
+    latest: dict[tuple[str, ...], SystemChange] = {}
+    for each in changes:
+        # An alarm's time is that of its readings, which lag behind.
+        is_before = -limits.ALARMS_LAG_MS <= fired_ms - each.time_ms <= limits.ALARMS_CHANGES_MS
+        if is_before and not services_of(each).isdisjoint(("*", *involved)):
+            # A rollout stands for its deployment, and a step for the earlier steps.
+            kind = "deployment" if each.kind == "rollout" else each.kind
+            key = each.group, each.service, kind, each.item
+            if key not in latest or latest[key].verdict == each.kind == "rollout":
+                latest[key] = each
+    ranks = {"worse": 0, "no-worse": 2}
+    return sorted(latest.values(), key=lambda each: ranks.get(each.verdict, 1))[:_LIKELY_MAX]
