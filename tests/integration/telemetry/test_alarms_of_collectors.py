@@ -91,6 +91,8 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
             f'[ops]\ntype = "webhook"\nurl = "http://{ops.address}/very-secret"\n'
             f'[team]\ntype = "webhook"\nurl = "http://{team.address}"\nlanguage = "zh-CN"\n'
             'notices = ["publishes", "approvals"]\n'
+            f'[vault]\ntype = "webhook"\nurl = "http://{team.address}"\nnamespaces = ["bank"]\n'
+            '[vault-2]\nnamespaces = ["bank"]\n'
         )
         collectors = [
             CollectorProcess(tmp_path / name, node.address, "--receivers-file", str(file), log=log)
@@ -144,6 +146,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         assert [each["code"] for each in answer["review"]] == ["no-down-alarm", "unknown-receiver"]
         warning = answer["warnings"][1]
         assert "'nobody', which is no receiver" in warning
+        assert "the receivers are ops, team." in warning
         proposal = publish(SWITCHES, "bank")["proposal"]
         wait(lambda: len(history()) == 7)
 
@@ -170,6 +173,16 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
 
         tips = {"authorization": f"Bearer {tips_token}"}
         assert get("alarms", headers=tips)["alarms"] == []
+        assert get("alarms", headers=tips)["receivers"] == ["ops", "team"]
+        assert get("alarms")["receivers"] == ["ops", "team", "vault"]
+        assert "vault-2" in run("alarms", "list", "--json", *options)
+        assert "vault" not in run("alarms", "list", "--json", *options[:-1], tips_token)
+        console = f"http://127.0.0.1:{port}/telemetry"
+        for url in ("alarms?namespace=bank", f"{console}/alarms?ns=prod"):
+            assert "vault" not in http.get(url, headers=tips).raise_for_status().text
+        for namespace in ("bank", "prod"):
+            offered = http.get(f"{console}/choices/{namespace}/tips/receivers").text
+            assert ("vault" in offered) == (namespace == "bank")
         assert {each["service"] for each in get("alarms/history", headers=tips)["events"]} == {
             "tips"
         }

@@ -96,7 +96,7 @@ class _Surroundings:
     def __init__(self, context: ReviewContext, group: str) -> None:
         self._context, self._registry, self._group = context, context.registry, group
         self._services: list[ServiceKey] | None = None
-        self._receivers: list[str] | None = None
+        self._receivers: tuple[list[str], list[str]] | None = None
 
     async def related(
         self, documents: Sequence[RuleDocument], but: Sequence[str]
@@ -144,7 +144,7 @@ class _Surroundings:
             )
         alarms = [e for e in document.rules if isinstance(e, AlarmRule) and e.on and e.tell]
         if alarms and self._allows("read", service):
-            for each in warnings.of_receivers(alarms, await self._known_receivers(service)):
+            for each in warnings.of_receivers(alarms, *await self._known_receivers(service)):
                 yield each
 
     async def _twins(self, service: str) -> str:
@@ -184,12 +184,15 @@ class _Surroundings:
             every += instances
         return every
 
-    async def _known_receivers(self, service: str) -> list[str]:
+    async def _known_receivers(self, service: str) -> tuple[list[str], list[str]]:
+        """Return all receivers, and those that serve the namespace."""
         if self._receivers is None:
             query = json.dumps({"namespace": self._registry.namespace, "service": service})
             request = pb.AlarmsRequest(request_json=query.encode())
             answer = await self._registry.capability("telemetry").ask(
                 "alarms", request, pb.TelemetryQueryResponse, repeatable=True
             )
-            self._receivers = [*json.loads(answer.answer_json)["receivers"]]
+            overview = json.loads(answer.answer_json)
+            known, elsewhere = overview["receivers"], overview.get("receivers_elsewhere", ())
+            self._receivers = known, [each for each in known if each not in elsewhere]
         return self._receivers

@@ -172,7 +172,7 @@ class AlarmEvaluator:
         ledger = await self._take_turn()
         if ledger is None:
             return
-        ledger.receivers = sorted(self._known.receivers)
+        self._list_receivers(ledger)
         await self._evaluate(ledger)
         outbox.apply_silences(ledger, await self._cluster.silences(), self._cluster.wall_ms())
         batches = outbox.claim(ledger, self._cluster.wall_ms())
@@ -181,6 +181,11 @@ class AlarmEvaluator:
             tasks.create_task(self._send(ledger, batches))
             tasks.create_task(self._change_switches(ledger))
         await self._maybe_write(ledger)
+
+    def _list_receivers(self, ledger: AlarmLedger) -> None:
+        known = self._known.receivers
+        ledger.receivers = sorted(known)
+        ledger.receiver_namespaces = {n: e.namespaces for n, e in known.items() if e.namespaces}
 
     # --- taking over -----------------------------------------------------------------------
 
@@ -198,7 +203,8 @@ class AlarmEvaluator:
                 return None
         claimed_by, results = self._results
         self._settle(ledger, results if ledger.writer == claimed_by else {})
-        ledger.evaluator, ledger.receivers = self._id, sorted(self._known.receivers)
+        ledger.evaluator = self._id
+        self._list_receivers(ledger)
         self._version, self._is_contiguous, self._noticed_ms = version, False, 0
         await self._write(ledger)
         log.info("this collector evaluates the alarms")
@@ -409,7 +415,8 @@ def _urgent_part(ledger: AlarmLedger) -> object:
     messages = [(e.id, each.status, each.attempts) for e in sendables for each in e.messages]
     holds = [(each.rule_id, each.stage, each.calm_since_ms, each.problem) for each in ledger.holds]
     rules = [(each.service, each.name, each.problem, each.has_gap) for each in ledger.rules]
-    return ledger.last_id, messages, holds, rules, [*ledger.receivers, *ledger.problems]
+    receivers = [(each, ledger.receiver_namespaces.get(each)) for each in ledger.receivers]
+    return ledger.last_id, messages, holds, rules, [*receivers, *ledger.problems]
 
 
 def _lasting_part(ledger: AlarmLedger) -> bytes:

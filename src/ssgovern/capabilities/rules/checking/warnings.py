@@ -95,9 +95,11 @@ def of_documents(
             yield ChangeWarning("open-entry", message, items[entry.document])
 
 
-def of_receivers(alarms: Iterable[model.AlarmRule], known: Sequence[str]) -> Warnings:
-    """Yield a warning for each receiver that does not exist."""
-    advice = f"the receivers are {', '.join(known)}" if known else "no collector has receivers"
+def of_receivers(
+    alarms: Iterable[model.AlarmRule], known: Sequence[str], usable: Sequence[str]
+) -> Warnings:
+    """Yield a warning for each receiver that does not exist. It suggests only usable ones."""
+    advice = f"the receivers are {', '.join(usable)}" if usable else "this namespace has none"
     for rule, name in ((each, told) for each in alarms for told in each.tell if told not in known):
         yield (
             "unknown-receiver",

@@ -65,6 +65,9 @@ class AlarmOverview(AlarmRecord):
     rules: list[WatchedRule]
     silences: list[AlarmSilence]
     receivers: list[str]
+    receivers_elsewhere: list[str] = Field(
+        default=[], description="those of `receivers` that serve only other namespaces"
+    )
     failures: dict[str, str] = Field(default={}, description="each receiver's latest error")
     problems: list[str] = Field(description="faults in evaluating alarms or sending messages")
     left_out: int = Field(default=0, description="how many alarms did not fit into the answer")

@@ -221,11 +221,17 @@ class AlarmLedger(AlarmRecord):
     """Whether the last round took so long that its readings were out of date."""
     holds: list[SwitchHold] = []
     receivers: list[str] = []
+    receiver_namespaces: dict[str, tuple[str, ...]] = {}
+    """For each receiver that serves only some namespaces, their names."""
     problems: list[str] = []
     limits_hit: list[str] = []
     """Those of the problems in which a limit hides data from an alarm."""
     unlisted: dict[str, int] = {}
     """For each namespace, the number of its alarms that were not stored for lack of room."""
+
+    def serves(self, receiver: str, namespace: str) -> bool:
+        """Whether a receiver is meant for a namespace."""
+        return namespace in self.receiver_namespaces.get(receiver, (namespace,))
 
     def add_event(self, facts: AlarmFacts, now_ms: int, **fields: object) -> AlarmEvent:
         """Append an event to the history."""

@@ -52,6 +52,14 @@ def _ledger_in(content: bytes) -> AlarmLedger:
     return decode(AlarmLedger, content) if content else AlarmLedger()
 
 
+def _is_of_other_receiver(problem: str, receivers: Sequence[str]) -> bool:
+    return any(
+        problem.startswith(sentence("", "").partition("'")[0])
+        and not any(problem.startswith(sentence(name, "")) for name in receivers)
+        for sentence in (AlarmSentence.OF_RECEIVER, AlarmSentence.CANNOT_REPEAT)
+    )
+
+
 def _admit(guard: Guard, actor: Actor, silence: AlarmSilence) -> Permit:
     key = ServiceKey(silence.namespace, DEFAULT_GROUP, silence.service)
     return guard.admit(actor, key, f"{silence.namespace}/{silence.service}/{silence.name}")
@@ -98,13 +106,20 @@ class AlarmOperations:
             if message.attempts
         }
         failures = {name: each.error for name, each in latest.items() if each.error}
+        receivers = ledger.receivers
+        if self._reach is not None:
+            # A receiver that gets the reader's own alarms is no secret from the reader.
+            usable = {*self._usable(ledger, query.namespace), *latest}
+            receivers = [each for each in receivers if each in usable]
+            problems = [each for each in problems if not _is_of_other_receiver(each, receivers)]
         problems += [AlarmSentence.OF_RECEIVER(name, error) for name, error in failures.items()]
         return bodies.AlarmOverview(
             evaluator=evaluator,
             alarms=alarms,
             rules=[each for each in ledger.rules if is_shown(each.namespace, each.service)],
             silences=silences,
-            receivers=ledger.receivers,
+            receivers=receivers,
+            receivers_elsewhere=[e for e in receivers if not ledger.serves(e, query.namespace)],
             failures=failures,
             problems=problems,
         )
@@ -258,6 +273,17 @@ class AlarmOperations:
     async def receivers(self) -> list[str]:
         """Return the names of the receivers that the evaluator knows."""
         return (await self._ledger()).receivers
+
+    async def usable_receivers(self, namespace: str) -> list[str]:
+        """Return the receivers to offer for the alarms of a namespace."""
+        return self._usable(await self._ledger(), namespace)
+
+    def _usable(self, ledger: AlarmLedger, namespace: str) -> list[str]:
+        if self._reach is not None:
+            in_any_group = Reach(e._replace(group=DEFAULT_GROUP) for e in self._reach.patterns)
+            if not visible_in(in_any_group, namespace):
+                return []
+        return [each for each in ledger.receivers if ledger.serves(each, namespace)]
 
     async def change_receiver(self, actor: Actor, change: bodies.ReceiverChange) -> list[str]:
         """Store or remove a receiver at every collector; return why some have missed the change.

@@ -6,7 +6,7 @@ from starlette.responses import Response
 
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import operations_of
-from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
@@ -18,8 +18,7 @@ _ROUTES_MAX = 100
 
 async def choices(site: Site, call: ConsoleCall) -> Response:
     """Return the choices for the input named by `for`, or the reason why there are none."""
-    if site.access is not None:
-        site.access.check_somewhere(call.who, "config-publish")
+    reach = reach_of(site, call, "config-publish")
     if (what := call.names["what"]) not in ("routes", "receivers"):
         raise NotFoundError(f"there are no choices of {what!r:.40}")
     found, fault = [], ""
@@ -27,7 +26,7 @@ async def choices(site: Site, call: ConsoleCall) -> Response:
         if what == "routes":
             found = await _routes(site, call)
         else:
-            found = await operations_of(site, None).receivers()
+            found = await operations_of(site, reach).usable_receivers(call.names["namespace"])
     except SsGovernError as error:
         # Without telemetry, or without the right to see it, people type the route.
         is_expected = lacks_collector(error) or isinstance(error, PermissionDeniedError)
