@@ -160,5 +160,5 @@ def test_an_entry_and_a_key_are_made_used_and_counted(
         page.click("#ask [value=yes]")
         answers(401, second)
         audit = opened("admin", "/audit")
-        shows(audit, "main", "changed a consumer of default/default/gateway")
+        shows(audit, "main", "Publish default/default/@gateway/ssg-rules.consumer")
         assert first["x-api-key"] not in audit.content()

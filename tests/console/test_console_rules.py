@@ -175,7 +175,7 @@ def test_a_caller_obeys_the_button(caller: httpx.Client, opened: Opened, shot: S
     confirm(page, "Turn off")
     wait_until(lambda: caller.get("/").text in ("v1", "v2"))
     page.goto("/audit")
-    row = page.locator("tr", has_text="Set a switch of default/default/cart").first
+    row = page.locator("tr", has_text="Publish default/default/@cart/ssg-rules.switch").first
     expect(row).to_contain_text(name)
 
 

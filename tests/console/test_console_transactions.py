@@ -174,5 +174,5 @@ def test_the_console_leads_from_a_lock_to_its_end(
             expect(page.get_by_role("button", name="Settle")).to_have_count(left)
         expect(page.locator("#tx-one")).to_contain_text("undone")
         page.goto("/audit")
-        expect(page.locator("main")).to_contain_text(f"Settle the transaction {bank.xid}")
+        expect(page.locator("main")).to_contain_text(f"Settle the transaction default/{bank.xid}")
     assert json.loads(bank.command("transactions", "locks", "--json"))["total"] == 0

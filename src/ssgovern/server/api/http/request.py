@@ -280,8 +280,9 @@ def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
 
 def actor_of(access: Access | None, scope: Scope, path: str = "") -> Actor:
     """Return the caller of the HTTP API or the console. `path` replaces the audited one."""
-    ended = scope.setdefault(PERMITS, [])
-    return Actor(access, scope.get(WHO), lambda permit: ended.append((path, permit)))
+    return Actor(
+        access, scope.get(WHO), lambda it: scope.setdefault(PERMITS, []).append((path, it))
+    )
 
 
 def wanted_of(body: Ask) -> list[Changed]:

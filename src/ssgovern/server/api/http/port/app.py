@@ -176,7 +176,7 @@ class HttpApp:
             failure = OutcomeUnknownError("the request was interrupted")
             raise
         finally:
-            is_read = scope["method"] in _READING and not scope.get(reading.PERMITS)
+            is_read = scope["method"] in _READING and reading.PERMITS not in scope
             if self._gate is not None and (failure is not None or not is_read):
                 self._gate.note(scope, raw_path, status, failure)
         if log.isEnabledFor(logging.DEBUG):
