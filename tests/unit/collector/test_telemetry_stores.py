@@ -434,7 +434,7 @@ def test_rights_limit_what_is_written_and_seen(stores: Stores) -> None:
     mine = Reach([ServiceKey("default", "*", "shop.*")])
     with pytest.raises(PermissionDeniedError, match="default/bank"):
         stores.send("report", report("bank"), writable=mine)
-    with pytest.raises(PermissionDeniedError, match="prod/shop"):
+    with pytest.raises(PermissionDeniedError, match="prod/default/shop"):
         stores.send("traces", spans_of("shop.web", span()), writable=mine, namespace="prod")
     mixed = spans_of("shop.web", span(CLIENT, {"peer.service": "bank"})) + spans_of("bank", span())
     assert stores.send("traces", mixed, writable=mine).dropped == {"denied": 1}

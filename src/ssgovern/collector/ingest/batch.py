@@ -264,7 +264,7 @@ class TelemetryBatch:
         # Count the loss under an empty namespace and service, because the sender has no right to
         # store anything under the names that it gave.
         self.losses[LossName("", "", what, "denied")] += count
-        self.denied = f"{emitter.namespace}/{emitter.service}"
+        self.denied = f"{emitter.namespace}/{DEFAULT_GROUP}/{emitter.service}"
         return False
 
     def add_calls(self, name: CallKey, histogram: CallHistogram) -> None:

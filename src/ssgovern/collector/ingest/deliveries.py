@@ -105,7 +105,7 @@ def batch_of(
             read_report(body, batch, book)
     if batch.denied and not batch:
         raise PermissionDeniedError(
-            f"the token has neither the right 'register' nor 'telemetry-write' for {batch.denied}"
+            f"the token lacks the right 'telemetry-write' for {batch.denied}"
         )
     return batch
 

@@ -102,7 +102,8 @@ class KeyRoutes:
         )
         check = partial(self._check, call, READ, wanted.key)
         if wanted.is_prefix:
-            check = partial(self._access.check_somewhere, call.caller.principal, READ)
+            under = self._store.prefix_of(wanted.key)
+            check = partial(self._access.check_somewhere, call.caller.principal, READ, under)
         query = BlockingQuery(call, check, self._context.backend.runtime.rng.random())
         if wanted.is_prefix:
             return await self._get_prefix(call, wanted, query)

@@ -98,6 +98,10 @@ class KeyStore:
         Concurrent writes to one key would keep failing each other's version check.
         """
 
+    def prefix_of(self, prefix: str) -> ServiceKey:
+        """Like `item_of`, for the start of keys, which may be empty."""
+        return ServiceKey(self._namespace, self._group, names.escaped(prefix))
+
     def item_of(self, key: str) -> ServiceKey:
         """Return the name of the configuration item that stores a Consul key.
 

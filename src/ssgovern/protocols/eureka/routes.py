@@ -47,6 +47,7 @@ from ssgovern.server.api.foreign.http import (
     parse_json,
 )
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.service.access import denied_under
 from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.node_guards import UPDATE, check_removal
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -265,11 +266,16 @@ class EurekaRoutes:
         Raises if the caller has that right for no service of the request's namespace.
         """
         access, principal = self._context.access, call.caller.principal
-        reach = access.reach(principal, action)
+        try:
+            reach = access.reach(principal, action)
+        except PermissionDeniedError:
+            reach = Reach(())
         # Reject the request before it subscribes to the namespace. Otherwise a caller without
         # rights could exhaust the node's subscriptions by naming arbitrary namespaces.
         if reach is not None and not _groups_of(reach).matches(call.key("*")):
-            access.check(principal, action, *call.key("*"))
+            if app := call.request.path.get("app"):
+                access.check(principal, action, *call.key(app.lower()))
+            raise denied_under(principal, action, call.key(""))
         return reach
 
     # --- reads -----------------------------------------------------------------------------

@@ -168,6 +168,7 @@ class ItemNodes:
     async def _open(self, caller: Caller, key: ServiceKey, *, as_tree: bool) -> _Sources:
         context, item, group = self._context, None, None
         if as_tree or key.group == CONFIG_GROUP:
+            context.access.check_somewhere(caller.principal, READ, key)
             context.access.reach(caller.principal, READ, namespace=key.namespace)
             group = await self._group(key)
             if group.listing is not None:

@@ -16,7 +16,7 @@ from concurrent.futures import Future, wait
 from difflib import get_close_matches
 from functools import partial
 
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.calls.context import monotonic_s
 from ssgovern.sdk.calls.names import GROUP_SEPARATOR, CalledName, parse_name
@@ -81,17 +81,22 @@ class UnknownNames:
         return answer
 
     async def _answer(self, registry: Registry, name: CalledName, answer: Future[str]) -> None:
-        text = ""
+        text, is_new = "", True
         try:
-            if obstacle := registry.capability("rules").watches.obstacle:
+            watches = registry.capability("rules").watches
+            if obstacle := watches.obstacle:
                 text = _unanswered(name, obstacle)
             else:
+                # The list omits a service that the client may not read; this raises for it.
+                await registry.get(name.service, group=name.group, timeout=PATIENCE_S)
                 listed = await registry.services(timeout=PATIENCE_S)
                 text = unknown_text(name, registry.namespace, (each.key for each in listed))
+        except PermissionDeniedError as error:
+            text, is_new = _unanswered(name, error.message), watches.note_refusal(error.message)
         except SsGovernError as error:
             text = _unanswered(name, error.message)
         finally:
-            if text:
+            if text and is_new:
                 _logger.warning("%s", text)
             answer.set_result(text)
 

@@ -24,6 +24,7 @@ from ssgovern.core.controller.access import (
     IMPORTED,
     AccessState,
     Grant,
+    Role,
     is_role_of_nacos,
 )
 from ssgovern.errors import (
@@ -65,6 +66,7 @@ INTERNAL = "node"
 """The value of `Principal.credential` when the caller is another node. The same word is the id in a
 node's token.
 """
+_ANYWHERE = ServiceKey("", "", "")
 _UNKNOWN_HASH = bytes(32)
 _NO_TOKEN = (
     "access control is on and no token was sent: pass one (SDK token=, command line --token, "
@@ -85,6 +87,7 @@ class Principal:
         "is_plain",
         "name",
         "refusal",
+        "roles",
         "somewhere",
     )
 
@@ -92,6 +95,7 @@ class Principal:
         self.name = name
         """The name shown in messages and in the audit log."""
         self.credential = credential
+        self.roles: list[Role] = []
         self.everywhere: tuple[str, ...] = ()
         """Actions allowed for all services of all namespaces."""
         self.somewhere: dict[str, Reach] = {}
@@ -225,8 +229,13 @@ class Access:
                 roles, principal.is_from_nacos = user.roles, user.is_imported
         else:
             roles = self._roles_of_token(principal, name)
+        held = list(filter(None, (role_named(self.state, each) for each in roles)))
+        # Each service may have a role, so a change must not recompute the rights of all the others.
+        if held == principal.roles and before == _rights_of(principal):
+            return False
+        principal.roles = held
         granted: dict[str, list[ServiceKey]] = {}
-        for role in filter(None, (role_named(self.state, each) for each in roles)):
+        for role in held:
             for grant in role.grants:
                 for action in grant.actions:
                     granted.setdefault(action, []).append(_services_of(grant))
@@ -493,6 +502,7 @@ class Access:
         action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under
         if prefix and _is_implied(principal, action, ServiceKey(namespace, plain, prefix)):
             return None
+        self.check_somewhere(principal, action, ServiceKey(namespace, plain, prefix))
         reach = self.reach(principal, action, forwarded, namespace=namespace)
         if not capability or reach is None or reach is forwarded:
             return reach
@@ -506,13 +516,18 @@ class Access:
         if action not in caller.everywhere:
             raise _denied(caller, action, ANY, ANY)
 
-    def check_somewhere(self, principal: Principal | None, action: str) -> None:
-        """Raise unless an action is allowed for at least one service."""
+    def check_somewhere(
+        self, principal: Principal | None, action: str, under: ServiceKey = _ANYWHERE
+    ) -> None:
+        """Raise unless an action is allowed for at least one service.
+
+        `under` is only for the error: the request's namespace, group and name prefix, if any.
+        """
         if not self.enforced:
             return
         caller = _authenticated(principal)
         if action not in caller.everywhere and action not in caller.somewhere:
-            raise _denied(caller, action, ANY, ANY)
+            raise denied_under(caller, action, under)
 
     def reach(
         self,
@@ -532,7 +547,7 @@ class Access:
         For an action on stored data, pass the `namespace` of the query, and use the result only
         there: it does not express that the system's namespace is closed.
         """
-        self.check_somewhere(principal, action)
+        self.check_somewhere(principal, action, ServiceKey(namespace, "", ""))
         if principal is not None and _is_reserved(principal, action, namespace):
             raise _denied(principal, action, namespace, ANY)
         if principal is None or principal.credential == INTERNAL:
@@ -632,10 +647,31 @@ def _is_reserved(principal: Principal, action: str, namespace: str) -> bool:
     )
 
 
-def _denied(
-    principal: Principal, action: str, namespace: str, service: str
+def denied_under(
+    principal: Principal | None, action: str, under: ServiceKey
 ) -> PermissionDeniedError:
-    what = "everything" if (namespace, service) == (ANY, ANY) else f"{namespace}/{service}"
+    """Return the refusal of a request for which a right on one name with a prefix is enough."""
+    caller, prefix = _authenticated(principal), under.service
+    namespace, group = under.namespace or ANY, under.group or ANY
+    if not prefix:
+        service = ANY if group == ANY else f"{group}/{ANY}"
+        place = "" if namespace == ANY else f" in {namespace}/{group}".removesuffix("/*")
+        return _denied(caller, action, namespace, service, f"any name{place}")
+    # A caller follows a service's rules by its right on the service, so that is the missing one.
+    # The namespace's rules come with any service, for which the empty name stands.
+    for owner in ("", prefix.removeprefix("@").rpartition("/")[0]):
+        implied = _implied_by({"read": [under._replace(service=owner)]}).get(action)
+        if implied is not None and implied.matches(under) and not caller.is_from_nacos:
+            if owner:
+                return _denied(caller, "read", namespace, f"{group}/{owner}")
+            return denied_under(caller, "read", ServiceKey(namespace, "", ""))
+    return _denied(caller, action, namespace, f"{group}/{prefix}{ANY}")
+
+
+def _denied(
+    principal: Principal, action: str, namespace: str, service: str, what: str = ""
+) -> PermissionDeniedError:
+    what = what or ("everything" if namespace == service == ANY else f"{namespace}/{service}")
     is_beyond_nacos = action not in ACTIONS_OF_NACOS or _is_own_item(
         action, service.partition("/")[2]
     )

@@ -267,7 +267,8 @@ class ServiceFollower:
             return watch
         if isinstance(watch.error, ClosedError):
             raise watch.error
-        if target.is_external and target.form != "with-port":
+        is_new = self._watches.note_refusal(watch.error.message)
+        if is_new and target.is_external and target.form != "with-port":
             _logger.warning("%s is treated as an external host: %s", self.key.service, watch.error)
         self._unsubscribe()
         await asyncio.sleep(RESUBSCRIBE_S)

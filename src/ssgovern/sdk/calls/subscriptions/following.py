@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
+from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
@@ -179,6 +179,11 @@ class RuleFeed:
                 if service != EVERY_SERVICE and not isinstance(error, UnavailableError):
                     self._is_rejected = True
                     self._on_versions()
+                # The right on the service brings the namespace's rules too, so name only that one.
+                if isinstance(error, PermissionDeniedError) and (
+                    service == EVERY_SERVICE or not self._client.watches.note_refusal(reason)
+                ):
+                    reported = reason
             finally:
                 self._tried[service].set()
             if reason != reported:

@@ -55,6 +55,7 @@ EMPTY_KEPT_S = 600.0
 
 The time is chosen to be longer than any replica can lag behind its primary.
 """
+_REFUSALS_KEPT_S = 600.0
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
 """The longest delay before healthy feeds are moved to nodes that suit them better.
@@ -118,6 +119,8 @@ class Watches:
         self.view_of: Callable[[ServiceKey], TopicView[Any]] = view_of
         """The factory of views. Set it before the first watch opens."""
         self._host: FeederHost | None = None
+        self._refusals: set[str] = set()
+        self._refusals_until_s = 0.0
         self._watches: dict[Target, Watch[Any]] = {}
         self._patterns: dict[Pattern, Watch[Any]] = {}
         self._entries: dict[ServiceKey, _Entry] = {}
@@ -481,11 +484,23 @@ class Watches:
         if error.code is ErrorCode.PERMISSION_DENIED and self._ask_others(feed):
             self._refresh(watch, self._runtime.wall_ms())
             return
-        _logger.warning("subscription to %s was refused: %s", watch.target, error)
+        # A feed of rules reports its own refusal, which often only follows that of the instances.
+        is_of_rules = isinstance(watch.target, ShardPattern) and watch.target.features
+        if not is_of_rules and self.note_refusal(error.message):
+            _logger.warning("subscription to %s was refused: %s", watch.target, error)
         self._drop(watch)
         # Mark the watch as stale from now on. Until now another node may have kept it current.
         watch.became_stale(self._runtime.wall_ms())
         watch.fail(error)
+
+    def note_refusal(self, reason: str) -> bool:
+        """Return whether to log a refusal. One missing right fails several requests, repeatedly."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._refusals_until_s:
+            self._refusals, self._refusals_until_s = set(), now_s + _REFUSALS_KEPT_S
+        is_new = reason not in self._refusals
+        self._refusals.add(reason)
+        return is_new
 
     def _ask_others(self, feed: Feed) -> bool:
         """Move the shards of a rejected feed to other nodes that hold them.
