@@ -126,6 +126,7 @@ class OtlpGrpcConnection(asyncio.Protocol):
     def connection_lost(self, _error: Exception | None) -> None:
         self._timer.cancel()
         self._port.connections.discard(self)
+        self._port.membership.senders.pop(self._close, None)
         for call, arrival in self._arriving.items():
             self._http2.ignore_input(call)
             if arrival.progress is not None:
@@ -140,8 +141,11 @@ class OtlpGrpcConnection(asyncio.Protocol):
             self._is_used = False
             self._timer = self._loop.call_later(limits.HTTP_IDLE_MS / 1000.0, self._close_if_idle)
         else:
-            self.go_away()
-            self.transport.abort()
+            self._close()
+
+    def _close(self) -> None:
+        self.go_away()
+        self.transport.abort()
 
     def go_away(self) -> None:
         """Ask the sender to make its further calls on another connection."""
@@ -203,6 +207,8 @@ class OtlpGrpcConnection(asyncio.Protocol):
             writable = await self._port.membership.writable(token)
         finally:
             self._on_checked()
+        if self in self._port.connections:
+            self._port.membership.senders[self._close] = token
         if (signal := _SIGNALS.get(call.path)) is None:
             raise UnsupportedTypeError("this port receives only OTLP's traces, logs and metrics")
         if headers.get(b"grpc-encoding", b"gzip") not in (b"identity", b"gzip", b"deflate"):

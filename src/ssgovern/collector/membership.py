@@ -11,7 +11,7 @@ import hashlib
 import hmac
 import logging
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -59,6 +59,8 @@ class CollectorMembership:
         self.own = pb.CollectorAddress()
         self.is_ready = False
         """Whether this collector is registered, and was not rejected when a node last answered."""
+        self.senders: dict[Callable[[], None], str] = {}
+        """For each open connection or stream, the function that ends it, and its sender's token."""
         self._metadata: Mapping[str, str] = {}
         self._is_ephemeral = True
         self._admission: pb.AdmitCollectorResponse | None = None
@@ -131,13 +133,23 @@ class CollectorMembership:
                 last_failure, self.is_ready = "", True
             except SsGovernError as error:
                 if isinstance(error, UnauthenticatedError | PermissionDeniedError):
-                    self.is_ready = False
-                if isinstance(error, UnauthenticatedError):
-                    # Access control was turned on, and this collector has no valid token.
-                    self._admission = None
+                    self.is_ready, self._admission = False, None
                 if error.code.name != last_failure:
                     last_failure = error.code.name
                     log.warning("the nodes did not renew this collector's admission: %s", error)
+            if not last_failure or self._admission is None:
+                await self._end_revoked_senders()
+
+    async def _end_revoked_senders(self) -> None:
+        """End the connections whose token is no longer valid, or all if the collector's is not."""
+        for end, token in list(self.senders.items()):
+            try:
+                await self.writable(token)
+            except (UnauthenticatedError, UnavailableError) as error:
+                is_over = isinstance(error, UnauthenticatedError) or self._admission is None
+                if is_over and self.senders.get(end) == token:
+                    del self.senders[end]
+                    end()
 
     def _admitted(self) -> pb.AdmitCollectorResponse:
         if self._admission is None:

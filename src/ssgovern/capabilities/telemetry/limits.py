@@ -130,6 +130,10 @@ TELEMETRY_RIGHTS_MS = 5_000
 """How often a collector has a node confirm that it may still act as a collector. It also caches a
 token's rights for this long.
 """
+TELEMETRY_QUERY_KEY_MS = 600_000
+"""How often the key for queries to collectors changes. The nodes' clocks may differ by this much,
+and a revoked collector's keys expire within three times as long.
+"""
 TELEMETRY_STALE_RIGHTS_MS = 600_000
 """How long cached rights stay valid while no node answers."""
 TELEMETRY_TOKENS_MAX = 10_000

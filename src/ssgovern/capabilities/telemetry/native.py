@@ -29,7 +29,7 @@ def _collectors(call: NativeRequest[pb.CollectorsRequest]) -> None:
 
 def _admit(call: NativeRequest[pb.AdmitCollectorRequest]) -> None:
     service: TelemetryService = call.service
-    call.reply(service.admit(call.request))
+    call.reply(service.admit(call.request, call.principal))
 
 
 def _sender_rights(call: NativeRequest[pb.SenderRightsRequest]) -> None:

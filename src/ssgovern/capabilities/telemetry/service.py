@@ -28,7 +28,7 @@ from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.runtime import Runtime
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.service.access import Access
+from ssgovern.server.service.access import Access, Principal
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.tls import Trust
 from ssgovern.wire.codec import key_to_wire
@@ -47,6 +47,7 @@ NO_COLLECTOR = (
     "no telemetry collector is running: install the extra `telemetry` and restart a single node, "
     "or run `ss-govern telemetry`"
 )
+_APPLY_VERSION_WITH_HOLDERS = 7
 _EVERYTHING = ServiceKey("*", "*", "*")
 
 
@@ -93,16 +94,19 @@ class TelemetryService:
 
     # --- collectors ------------------------------------------------------------------------
 
-    def admit(self, request: pb.AdmitCollectorRequest) -> pb.AdmitCollectorResponse:
+    def admit(
+        self, request: pb.AdmitCollectorRequest, caller: Principal | None
+    ) -> pb.AdmitCollectorResponse:
         """Admit a collector.
 
         Return the proof that it must put into its registration, and the keys that authenticate
-        queries to it.
+        queries to it. The proof ends with the caller's token, and the keys expire.
         """
+        holder = caller.credential.partition(":")[2] if caller else ""
         return pb.AdmitCollectorResponse(
             is_access_controlled=self.access.enforced,
-            proof=",".join(self._proofs(request.id, request.host, request.port)),
-            query_keys=self._sign("query"),
+            proof=",".join(self._proofs(request.id, request.host, request.port, holder)),
+            query_keys=self._query_keys(),
         )
 
     def sender_rights(self, token: str) -> pb.SenderRightsResponse:
@@ -136,14 +140,37 @@ class TelemetryService:
         return [found[id_] for id_ in sorted(found)[: limits.TELEMETRY_COLLECTORS_MAX]]
 
     def _is_admitted(self, instance: Instance, port: int, proof: str = "proof") -> bool:
-        return not self.access.enforced or any(
+        if not self.access.enforced:
+            return True
+        proofs = instance.metadata.get(proof, "").split(",")
+        if holder := proofs[0].rpartition("/")[0].strip():
+            token = self.access.principal_named(f"token {holder}")
+            if token.refusal or not self.access.allows(token, "telemetry-collect", COLLECTORS):
+                return False
+        return any(
             hmac.compare_digest(shown.encode(), expected.encode())
-            for expected in self._proofs(instance.id, instance.host, port)
-            for shown in instance.metadata.get(proof, "").split(",")
+            for expected in self._proofs(instance.id, instance.host, port, holder)
+            for shown in proofs
         )
 
-    def _proofs(self, id_: str, host: str, port: int) -> list[str]:
-        return self._sign(f"collector {(id_, host.lower(), port)!r}")
+    def _proofs(self, id_: str, host: str, port: int, holder: str) -> list[str]:
+        """`holder` is the id of the collector's token; a node's own collector has none."""
+        claim = f"collector {(id_, host.lower(), port)!r}"
+        proofs = [f"{holder}/{each}" for each in self._sign(f"{claim} of {holder}")]
+        return [*proofs, *self._sign_for_older_nodes(claim)]
+
+    def _query_keys(self) -> list[str]:
+        """Return the key to send, and then the other keys that a collector must accept."""
+        if not self.access.enforced:
+            return self._sign("query")
+        now = self.runtime.wall_ms() // limits.TELEMETRY_QUERY_KEY_MS
+        keys = (key for period in (now, now - 1, now + 1) for key in self._sign(f"query {period}"))
+        return [*self._sign_for_older_nodes("query"), *keys]
+
+    def _sign_for_older_nodes(self, text: str) -> list[str]:
+        """Sign a text that outlives a revocation, but only while a node may know no other kind."""
+        has_older = self.registry.placement.apply_version < _APPLY_VERSION_WITH_HOLDERS
+        return self._sign(text) if has_older else []
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"
@@ -200,7 +227,7 @@ class TelemetryService:
         self, collector: pb.CollectorAddress, path: str, body: bytes, timeout_ms: int
     ) -> bytes:
         """Send one request to one collector, as `exchange.post` does."""
-        key, trust = self._sign("query")[0], self._trust(collector)
+        key, trust = self._query_keys()[0], self._trust(collector)
         with self._answers.share() as reserve:
             return await post(collector, trust, path, key, body, timeout_ms, reserve)
 

@@ -6,6 +6,7 @@ Every other call gets an empty answer, also for the services that a collector do
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -35,6 +36,7 @@ from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import skywalking_pb2 as pb
 
 _NO_TOKEN = "access control is on and no token was sent: set SW_AGENT_AUTHENTICATION to a token"
+_REVOKED = "the token of this agent or of the collector is no longer valid"
 _NO_COMMANDS = b""
 
 
@@ -58,8 +60,7 @@ class _Call:
         key = ServiceKey(name.namespace, DEFAULT_GROUP, name.service)
         if self.writable is not None and not self.writable.matches(key):
             raise PermissionDeniedError(
-                "the token has neither the right 'register' nor 'telemetry-write' for "
-                f"{name.namespace}/{name.service}"
+                f"the token lacks the right 'telemetry-write' for {'/'.join(key)}"
             )
         return name
 
@@ -118,16 +119,25 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
     ) -> bytes:
         headers = {key: str(value) for key, value in context.invocation_metadata() or ()}
         call = _Call(sender_of(context), headers.get("authentication", "").strip())
+        until = asyncio.timeout(None)
+        end = partial(until.reschedule, 0)
         try:
             # Reject a wrong token before a message is read, and again whenever one arrives,
             # because a stream can outlive its token.
             await self._check_token(call)
-            async for message in messages:
-                is_checked = await self._check_token(call)
-                if read is not None and is_checked:
-                    self._read(read, call, message)
-                elif read is not None:
-                    self._lose_request("unstored")
+            async with until:
+                self._membership.senders[end] = call.token
+                try:
+                    async for message in messages:
+                        is_checked = await self._check_token(call)
+                        if read is not None and is_checked:
+                            self._read(read, call, message)
+                        elif read is not None:
+                            self._lose_request("unstored")
+                finally:
+                    self._membership.senders.pop(end, None)
+        except TimeoutError:
+            await context.abort(grpc.StatusCode.UNAVAILABLE, _REVOKED)
         except UnauthenticatedError as error:
             self._lose_request("denied")
             why = error.message if call.token else _NO_TOKEN

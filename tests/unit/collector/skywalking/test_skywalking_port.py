@@ -51,6 +51,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.registry = self
+        self.senders: dict[object, str] = {}
         self.instances: dict[str, list[Instance]] = {}
         self.is_down = False
 
@@ -245,7 +246,7 @@ def test_only_wrong_settings_fail_a_call(stores: Stores) -> None:
         (SEGMENTS, "shop-a", "", "UNAUTHENTICATED.*SW_AGENT_AUTHENTICATION"),
         (SEGMENTS, "shop-a", "wrong", "UNAUTHENTICATED.*not valid"),
         (SEGMENTS, "bank", "shop", "PERMISSION_DENIED.*default/bank"),
-        (SEGMENTS, "shop-a|other", "shop", "PERMISSION_DENIED.*other/shop-a"),
+        (SEGMENTS, "shop-a|other", "shop", "PERMISSION_DENIED.*other/default/shop-a"),
         (SEGMENTS, "shop-a|a*b", "all", "PERMISSION_DENIED.*SW_AGENT_NAMESPACE"),
         ("/opentelemetry.proto.collector.trace.v1.TraceService/Export", "", "all", "UNIMPLEMENTED"),
     ]

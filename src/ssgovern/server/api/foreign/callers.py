@@ -66,6 +66,11 @@ class Caller(NamedTuple):
 
         return Actor(access, self.principal, write)
 
+    def check_valid(self) -> None:
+        """Raise UnauthenticatedError if the credential has been revoked since the login."""
+        if self.principal is not None and self.principal.refusal:
+            raise UnauthenticatedError(self.principal.refusal)
+
 
 class CallerLogin(NamedTuple):
     """How a caller has logged in, for display."""

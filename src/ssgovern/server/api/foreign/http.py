@@ -178,6 +178,8 @@ class Request:
         def check_all() -> None:
             self._port.check_running()
             self._port.maybe_send_away(self)
+            if self.caller is not None:
+                self.caller.check_valid()
             check()
 
         self._port.check_running()

@@ -180,6 +180,9 @@ class TcpPort:
         # The client reconnects and repeats its requests, of which only the permitted ones succeed.
         for connection in list(self._connections):
             try:
+                # A connection ends with its credential, even if it holds and follows nothing.
+                if connection.seen is not None:
+                    connection.seen.caller.check_valid()
                 connection.check_rights()
             except (UnauthenticatedError, PermissionDeniedError) as error:
                 connection.close(error.message)
