@@ -485,9 +485,11 @@ ACCESS_TOKENS_MAX = 10_000
 """Tokens of a cluster."""
 ACCESS_TOKENS_FORGOTTEN_MAX = 100
 """How many expired or revoked tokens are purged when a new token needs room."""
-ACCESS_ROLES_MAX = 256
+ACCESS_ROLES_MAX = 2_000
 """Roles of a cluster."""
-ACCESS_GRANTS_MAX = 32
+ACCESS_ROLES_BYTES_MAX = 768 << 10
+"""Total size of a cluster's roles, which a list or a backup reads in one response."""
+ACCESS_GRANTS_MAX = 64
 """Grants per role."""
 ACCESS_ROLES_EACH_MAX = 16
 """Roles per user or token."""

@@ -6,13 +6,12 @@ The files in stock/settings/ are the only settings that the Spring applications 
 from __future__ import annotations
 
 import os
-import shlex
 from pathlib import Path
 from typing import NamedTuple
 
 from install_stock import BUILT, SOURCES
 from pages import INSTALLED
-from support.tutorials import blocks
+from support.roles import documented_needs
 
 PAGE_OF_SETTINGS = {
     "alibaba": "migrate/nacos.md",
@@ -22,14 +21,6 @@ PAGE_OF_SETTINGS = {
     "consul": "migrate/consul.md",
     "zookeeper": "migrate/zookeeper.md",
 }
-PAGE_OF_ROLE = {
-    "shop-nacos": "migrate/nacos.md",
-    "shop-dubbo": "migrate/zookeeper.md",
-    "shop-eureka": "migrate/eureka.md",
-    "shop-consul": "migrate/consul.md",
-    "shop-zookeeper": "migrate/zookeeper.md",
-    "gateway": "guides/gateway/operating.md",
-}
 _JAVA = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 _FOR_SEATA_1 = "--add-opens=java.base/java.lang=ALL-UNNAMED"
 
@@ -38,7 +29,8 @@ class Application(NamedTuple):
     """The service `shop-NAME`."""
 
     name: str
-    roles: str
+    page: str
+    """The page in migrate/ that shows how it gets its token."""
     settings: str = ""
     """Its files in stock/settings/. The applications in Go and Python have none."""
     group: str = "default"
@@ -57,6 +49,12 @@ class Application(NamedTuple):
     def is_alibaba(self) -> bool:
         """Whether it has Dubbo, Sentinel and Seata."""
         return "alibaba" in self.settings
+
+    def needs(self) -> list[str]:
+        """Return its options of `access grant`, from the manual."""
+        shown = "shop-alibaba" if self.page == "nacos" else self.service
+        options = documented_needs(f"migrate/{self.page}", shown)
+        return options if self.is_spring else [*options[: options.index("--uses") + 1], "config"]
 
     def item(self, title: str) -> tuple[str, str, str]:
         """Return the group, the name and the content of the item that sets its title."""
@@ -88,14 +86,14 @@ class Application(NamedTuple):
 
 
 ALL = (
-    Application("alibaba", "shop-nacos shop-dubbo", "alibaba sentinel", "shop"),
-    Application("boot2", "shop-nacos shop-dubbo", "alibaba sentinel", "shop"),
-    Application("starter", "shop-nacos shop-dubbo", "alibaba starter", "shop"),
-    Application("eureka", "shop-eureka", "eureka", has_balancer=True),
-    Application("consul", "shop-consul", "consul", has_balancer=True),
-    Application("zookeeper", "shop-zookeeper", "zookeeper"),
-    Application("go", "shop-nacos", group="shop"),
-    Application("python", "shop-nacos", group="shop"),
+    Application("alibaba", "nacos", "alibaba sentinel", "shop"),
+    Application("boot2", "nacos", "alibaba sentinel", "shop"),
+    Application("starter", "nacos", "alibaba starter", "shop"),
+    Application("eureka", "eureka", "eureka", has_balancer=True),
+    Application("consul", "consul", "consul", has_balancer=True),
+    Application("zookeeper", "zookeeper", "zookeeper"),
+    Application("go", "nacos", group="shop"),
+    Application("python", "nacos", group="shop"),
 )
 
 
@@ -107,11 +105,3 @@ def chosen() -> list[Application]:
 
 def settings(name: str) -> str:
     return (SOURCES / f"settings/{name}.properties").read_text()
-
-
-def role_command(role: str, language: str = "en") -> list[str]:
-    """Return the arguments with which the manual creates a role."""
-    page = "".join(text for _, text in blocks(f"{language}/{PAGE_OF_ROLE[role]}"))
-    lines = page.replace("\\\n", "").splitlines()
-    [line] = (each for each in lines if each.startswith(f"ss-govern access roles set {role} "))
-    return shlex.split(line)[1:]

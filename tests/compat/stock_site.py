@@ -25,12 +25,13 @@ import dns.exception
 import dns.resolver
 from pages import INSTALLED, ROOT
 from programs import Program
-from stock_applications import ALL, PAGE_OF_ROLE, Application, role_command
+from stock_applications import ALL, Application
 from stock_watch import CALLS, Watch, fetch, repeat
 from support.clusters import Cluster, is_whole
 from support.disks import SmallDisk
 from support.hosts import Hosts
 from support.processes import NodeProcess
+from support.roles import documented_grants
 from support.waiting import wait_until
 
 from ssgovern import blocking
@@ -172,16 +173,17 @@ class StockSite:
 
     def _grant_access(self) -> None:
         self.secrets["first admin"] = self.run("access tokens create --role admin").strip()
-        for role in PAGE_OF_ROLE:
-            self.run(shlex.join(role_command(role)))
-        holders = {each.name: each.roles for each in self._applications} | {"gateway": "gateway"}
-        for name, roles in holders.items():
-            options = " ".join(f"--role {role}" for role in roles.split())
-            if name == _WITH_PASSWORD:
-                self.secrets[name] = secrets.token_hex(12)
-                self.run(f"access users add shop {options} --password-stdin", self.secrets[name])
-            else:
-                self.secrets[name] = self.run(f"access tokens create {options}").strip()
+        grants = documented_grants("guides/gateway/operating", "gateway")
+        self.run("access roles set gateway " + shlex.join(f"--grant={each}" for each in grants))
+        self.secrets["gateway"] = self.run("access tokens create --role gateway").strip()
+        for each in self._applications:
+            made = json.loads(
+                self.run(f"access grant {each.service} --json {shlex.join(each.needs())}")
+            )
+            self.secrets[each.name] = made["token"]
+            if each.name == _WITH_PASSWORD:
+                password = self.secrets[each.name] = secrets.token_hex(12)
+                self.run(f"access users add shop --role {made['role']} --password-stdin", password)
 
     def _start_catalog(self) -> None:
         host = self.hosts.address(OPERATOR)

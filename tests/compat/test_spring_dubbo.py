@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import signal
 import threading
 from collections.abc import Iterator
@@ -21,11 +20,10 @@ import pytest
 from install_stock import BUILT
 from install_telemetry import TOOLS
 from spring_programs import START_S, Program, SpringSite, spring_site
-from support.forked import run_forked
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import Traffic, get
-from support.tutorials import blocks
+from support.roles import documented_needs, granted_token
 from support.waiting import wait_until
 
 _AGENT = TOOLS / "java/opentelemetry-javaagent.jar"
@@ -40,10 +38,6 @@ pytestmark = [
     pytest.mark.timeout(1500),
 ]
 
-_ROLES = {
-    "stock": "guides/services/spring.md",
-    "stock-dubbo": "guides/traffic/sentinel-and-dubbo.md",
-}
 _LANE = "{kind: lane, name: gray, enter: [{at: stock, match: {headers: {x-tenant: acme}}}]}"
 _LIMIT = "{kind: limit, service: stock, rules: [{match: {path: /transaction}, concurrency: 0}]}"
 _COMPARED = "base", "broken"
@@ -65,10 +59,13 @@ class Shop:
         made = self.site.run(f"access init --data-dir {self.site.path / 'node'} --json")
         self.site.env["SS_GOVERN_TOKEN"] = json.loads(made)["token"]
         self.start_node()
-        for role, page in _ROLES.items():
-            self._set_role(role, page)
-        self.command("access", "roles", "set", "seata", "--grant=default */seata-server read")
-        spring.token = self._token(*_ROLES, "seata", "telemetry-writer")
+        spring.token = granted_token(
+            self.site.env,
+            "stock",
+            *documented_needs("guides/services/spring", "stock"),
+            *documented_needs("guides/traffic/sentinel-and-dubbo", "stock"),
+            *("--uses=seata", f"--dubbo-group={dubbo_group}"),
+        )
         (item := self.site.path / "stock.yaml").write_text("title: stock\n")
         self.site.run(f"config publish {item} -g shop")
         self.site.apply(_LANE, options="")
@@ -84,24 +81,6 @@ class Shop:
             *("--telemetry-start=always", "--telemetry-free-bytes=0"),
             f"--telemetry-grpc-port={free_port()}",
         )
-
-    def _set_role(self, role: str, page: str) -> None:
-        lines = "".join(text for _, text in blocks(f"en/{page}")).replace("\\\n", "").splitlines()
-        [line] = (each for each in lines if each.startswith(f"ss-govern access roles set {role} "))
-        if role == "stock-dubbo":
-            line = line.replace(" shop/", f" {self.dubbo_group}/")
-        self.command(*shlex.split(line)[1:])
-
-    def _token(self, *roles: str) -> str:
-        options = (f"--role={each}" for each in roles)
-        return str(
-            json.loads(self.command("access", "tokens", "create", *options, "--json"))["token"]
-        )
-
-    def command(self, *arguments: str) -> str:
-        done = run_forked(*arguments, env=self.site.env)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
 
     def home(self, name: str) -> Path:
         return self.site.path / f"home-{name}"

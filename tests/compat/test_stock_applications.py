@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -55,7 +56,8 @@ ADMITTED = (
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StockSite]:
-    if not ((BUILT / "go").exists() and shutil.which("haproxy") and shutil.which("nft")):
+    is_built = all((BUILT / each.name).exists() for each in chosen() if each.name != "python")
+    if not (is_built and shutil.which("haproxy") and shutil.which("nft")):
         pytest.skip("needs Java, Go, haproxy and nft")
     with ExitStack() as stack:
         if ISOLATED and not os.access("/run", os.W_OK):
@@ -96,6 +98,17 @@ def column(site: StockSite, name: str, measured: list[str]) -> Iterator[set[str]
                 harm[row] -= set(kinds.split())
     harmed = {row: (kinds, site.watches[row].errors) for row, kinds in harm.items() if kinds}
     assert not harmed, harmed
+
+
+def test_the_least_rights_are_enough(site: StockSite) -> None:
+    """With the roles of `access grant`, the applications start and work without one refusal."""
+    site.change()
+    site.until_well()
+    logs = (path for node in site.cluster.nodes.values() for path in node.data_dir.glob("audit*"))
+    entries = [line for path in logs for line in path.read_text().splitlines()]
+    assert any("service.default." in each for each in entries), "the audit log is read"
+    refusals = [each for each in entries if re.search("(?i)lacks the right|denied", each)]
+    assert not refusals, "\n".join(refusals)
 
 
 def killed(site: StockSite, repairs: ExitStack) -> None:

@@ -18,7 +18,7 @@ from pages import INSTALLED
 from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
-from support.roles import documented_grants, token_with
+from support.roles import granted_token, token_with
 from support.waiting import wait_until
 
 from ssgovern import blocking
@@ -143,18 +143,22 @@ def test_dubbo_finds_applications_and_obeys_a_rule(site: Site) -> None:
     reach([consumer], "20884")
 
 
-def test_dubbo_works_with_the_role_of_a_team(site: Site) -> None:
-    """The manual's role covers interfaces, applications, remote metadata and rules."""
+def test_dubbo_works_with_its_least_rights(site: Site) -> None:
+    """`access grant` covers interfaces, applications, remote metadata and rules."""
     admin = {**os.environ, "SS_GOVERN_SERVER": ",".join(site.cluster.addresses)}
     admin["SS_GOVERN_TOKEN"] = token_with(admin, "admin")
-    grants = documented_grants("migrate/zookeeper", "shop-dubbo", **{"com.shop.": "Echo"})
-    url = ZOOKEEPER.replace("//", f"//any:{token_with(admin, 'shop-dubbo', *grants)}@")
+
+    def url_of(name: str, *needs: str) -> str:
+        token = granted_token(admin, name, "--uses=dubbo-zookeeper", *needs)
+        return ZOOKEEPER.replace("//", f"//any:{token}@")
+
+    url, calls = url_of("shop-echo", "--provides=Echo*"), ("--calls=shop-echo", "--consumes=Echo*")
     remote = "-Ddubbo.application.metadata-type=remote"
     only = "-Ddubbo.application.service-discovery.migration=FORCE_APPLICATION"
     site.start("dubbo3", "team-provider", f"{remote} Echo provider shop-echo 6.0 20890 '{url}'")
     consumers = [
-        site.consumer("dubbo3", "6.0", "shop-new", url, only),
-        site.consumer("dubbo2", "6.0", "shop-old", url),
+        site.consumer("dubbo3", "6.0", "shop-new", url_of("shop-new", *calls), only),
+        site.consumer("dubbo2", "6.0", "shop-old", url_of("shop-old", *calls)),
     ]
     reach(consumers, "20890")
     switch = "{kind: switch, service: shop-echo, rules: [{name: rush, on: true}]}"

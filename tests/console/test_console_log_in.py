@@ -379,6 +379,34 @@ def test_the_admin_cannot_lock_itself_out(guarded: Guarded, page: Page) -> None:
     expect(me.get_by_role("button", name="Roles")).to_be_focused()
 
 
+def test_a_service_gets_its_least_rights(
+    guarded: Guarded, page: Page, shot: Shot, accessible: Callable[..., None]
+) -> None:
+    """The form shows the grants, gives a working token, and replaces a role only on request."""
+    enter(page, "admin", ADMIN)
+    page.goto("/services/default/default/orders")
+    page.get_by_role("button", name="Grant access").click()
+    page.get_by_label("Services that it calls").fill("payments")
+    page.get_by_label("sentinel").check()
+    expect(page.locator("#grant-lines")).to_contain_text("SENTINEL_GROUP/orders-* config-read")
+    accessible(page)
+    shot(page, "grant")
+    send(page)
+    token = shown_once(page)
+    page.get_by_role("button", name="Grant access").click()
+    expect(page.locator("#grant-lines")).to_contain_text("- default default/payments read")
+    send(page)
+    expect(page.locator("#sheet [data-fault~=replace]")).to_contain_text("has other grants")
+    with ssgovern.blocking.connect(guarded.node.address, token=token, timeout=20.0) as registry:
+        registry.get("payments")
+        page.locator("#grant-replace").check()
+        page.locator("#grant-token").uncheck()
+        send(page)
+        expect(page.locator("#sheet")).to_be_hidden()
+        with pytest.raises(PermissionDeniedError):
+            registry.get("payments")
+
+
 def test_a_token_is_made_used_and_revoked(guarded: Guarded, page: Page, shot: Shot) -> None:
     """A token is shown once and authenticates programs until it is revoked."""
     enter(page, "admin", ADMIN)

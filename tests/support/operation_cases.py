@@ -571,6 +571,7 @@ _OF_ADMINS = [
         "set_role",
         lambda it, s: it.set_role(s.name, [("*", "*", ["read"])]),
         console("/access/roles/NAME/set", **{"actions.0": "read"}),
+        console(f"/grant{_PAGE}", calls="stock"),
     ),
     _of_access(
         "remove_role", lambda it, s: it.remove_role(s.name), console("/access/roles/NAME/remove")

@@ -26,6 +26,24 @@ def documented_grants(page: str, role: str, **renamed: str) -> list[str]:
     return found[0]
 
 
+def documented_needs(page: str, service: str) -> list[str]:
+    """Return the options of a page's `access grant SERVICE`."""
+    english, chinese = (
+        re.findall(rf"access grant {service} ([^)\n]*)", text.replace("\\\n", ""))
+        for text in ((DOCS / each / f"{page}.md").read_text("utf-8") for each in ("en", "zh"))
+    )
+    assert english == chinese, "the languages name different options"
+    [options] = english
+    return shlex.split(options)
+
+
+def granted_token(admin: Mapping[str, str], service: str, *options: str) -> str:
+    """Return the token that `access grant` prints. `admin` is an environment."""
+    done = run_forked("access", "grant", service, *options, env=admin)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
 def token_with(admin: Mapping[str, str], role: str, *grants: str) -> str:
     """Return a token of a role, which is set first if it has grants. `admin` is an environment."""
     options = [word for each in grants for word in ("--grant", each)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import tempfile
 from base64 import b64encode
 from collections.abc import Callable, Iterator
@@ -25,7 +26,7 @@ from support.guarded_clusters import Guarded, init
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import Site, get
-from support.roles import documented_grants, token_with
+from support.roles import documented_grants, documented_needs, granted_token, token_with
 from support.waiting import wait_until
 
 import ssgovern.blocking
@@ -104,8 +105,10 @@ class Company:
         wait_until(lambda: get(self.gateway)[0] == 404)
 
     def token(self, role: str, *grants: str) -> str:
+        return self.accepted(token_with(self.site.env, role, *grants))
+
+    def accepted(self, token: str) -> str:
         """Return a new token, once every node accepts it."""
-        token = token_with(self.site.env, role, *grants)
         for port in ("http1", "http2", "http3"):
             ask = partial(self.send, token, port, "GET", "/api/v1/namespaces")
             wait_until(lambda ask=ask: ask().status_code in (200, 403))
@@ -385,8 +388,10 @@ def nacos(team: Team, other: Team) -> None:
 
 def zookeeper(team: Team, other: Team) -> None:
     """Dubbo's providers, applications and mappings, with the manual's role."""
-    grants = documented_grants("migrate/zookeeper", "shop-dubbo", shop=team.name)
-    auth = [("digest", f"any:{team.company.token(f'{team.name}-dubbo', *grants)}")]
+    shown, names = documented_needs("migrate/zookeeper", "shop-app"), {"shop": team, "pay": other}
+    needs = (re.sub("shop|pay", lambda word: names[word[0]].name, each) for each in shown)
+    token = granted_token(team.company.site.env, f"{team.name}-app", *needs)
+    auth = [("digest", f"any:{team.company.accepted(token)}")]
     client = KazooClient(f"127.0.0.1:{team.company.ports['zookeeper']}", 30, auth_data=auth)
 
     def writes(name: str) -> Iterator[Callable[[], object]]:

@@ -6,6 +6,7 @@ import re
 import sys
 import time
 from collections.abc import Sequence
+from dataclasses import asdict, astuple
 from datetime import UTC, datetime
 
 import click
@@ -18,6 +19,19 @@ from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.components import installed
+from ssgovern.core.controller.access import Grant
+from ssgovern.core.controller.access_codec import change_from_wire
+from ssgovern.core.controller.service_roles import (
+    NOTE_CHARS_MAX,
+    USES,
+    ServiceNeeds,
+    grant_lines,
+    grants_differ,
+    least_role,
+    words_in,
+)
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.server.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
@@ -26,6 +40,7 @@ _EXAMPLES = """\b
 Examples:
   ss-govern access init --data-dir D                      the first admin, before the first start
   ss-govern access users add ann --role operator          asks for a password
+  ss-govern access grant cart --calls stock --uses config  a role and a token for a service
   ss-govern access tokens create --role registrar --note ci --expires 90d
   ss-govern access roles set shop --grant 'prod default/shop-* read,register'
 \b
@@ -74,6 +89,71 @@ async def whoami(target: Target) -> int:
     else:
         access_is = "controlled" if principal else "not controlled: every client has full access"
         print_facts({"you are": principal or "anybody", "access is": access_is})
+    return EXIT_OK
+
+
+@access.command("grant")
+@click.argument("service")
+@click.option("--calls", multiple=True, metavar="[GROUP/]NAME", help="Services that it calls.")
+@click.option("--uses", multiple=True, metavar="FEATURE", help=f"Any of {', '.join(USES)}.")
+@click.option("--reads", multiple=True, metavar="[GROUP/]NAME", help="Shared configuration items.")
+@click.option("--profiles", multiple=True, metavar="NAME", help="Its Spring profiles.")
+@click.option("--provides", multiple=True, metavar="PACKAGE", help="Its own Dubbo interfaces.")
+@click.option("--consumes", multiple=True, metavar="PACKAGE", help="Dubbo interfaces it calls.")
+@click.option("--dubbo-group", default="", help="Its dubbo.registry.group, if it sets one.")
+@click.option("--grant", "more", multiple=True, help="A further grant, as for `roles set`.")
+@click.option("--expires", metavar="SPAN", help="The token's lifetime.  [default: never]")
+@click.option("--replace", is_flag=True, help="Replace the role if it has other grants.")
+@click.option("--no-token", is_flag=True, help="Only set the role.")
+@click.option("--dry-run", is_flag=True, help="Only print the grants.")
+@client_command
+async def grant_service(
+    target: Target,
+    /,
+    service: str,
+    dubbo_group: str,
+    more: Sequence[str],
+    expires: str | None,
+    replace: bool,
+    no_token: bool,
+    dry_run: bool,
+    **lists: Sequence[str],
+) -> int:
+    """Give a service a role with its least rights, and a token.
+
+    Prints the grants to standard error, and the token to standard output. Earlier tokens stay
+    valid. Separate several names with commas; they may contain `*`.
+    """
+    key, expires_at_ms = (
+        ServiceKey(target.namespace, target.group_name, service),
+        _expiry_ms(expires),
+    )
+    needs = ServiceNeeds(key, dubbo_group=dubbo_group, **{k: words_in(v) for k, v in lists.items()})
+    role, token = least_role(needs, [Grant(*_grant(each)) for each in more]), None
+    async with connected(target) as registry:
+        administration = AccessAdministration(registry)
+        stored = change_from_wire((await administration.show()).state).roles
+        before = next((each for each in stored if each.name == role.name), None)
+        click.echo("\n".join(grant_lines(role, before)), err=True)
+        if not dry_run:
+            if not replace and grants_differ(role, before):
+                raise InvalidArgumentError(
+                    f"role {role.name} has other grants, so nothing was done: --replace adds the"
+                    " lines with + and removes those with -, for all who have the role"
+                )
+            click.echo(
+                await administration.set_role(role.name, map(astuple, role.grants)), err=True
+            )
+        if not (dry_run or no_token):
+            made = await administration.create_token(
+                roles=[role.name], note=service[:NOTE_CHARS_MAX], expires_at_ms=expires_at_ms
+            )
+            token = made.token
+    if target.json:
+        print_json({"role": role.name, "grants": list(map(asdict, role.grants)), "token": token})
+    elif token:
+        click.echo(token)
+        click.echo("Save this token: it cannot be shown again.", err=True)
     return EXIT_OK
 
 
@@ -218,9 +298,7 @@ async def create_token(
     target: Target, roles: Sequence[str], owner: str, note: str, expires: str | None
 ) -> int:
     """Create a token and print it. It cannot be shown again."""
-    expires_at_ms = (
-        0 if expires is None else int(time.time() * 1000) + span_ms(expires, "--expires")
-    )
+    expires_at_ms = _expiry_ms(expires)
     async with connected(target) as registry:
         answer = await AccessAdministration(registry).create_token(
             owner=owner, roles=roles, note=note, expires_at_ms=expires_at_ms
@@ -336,14 +414,18 @@ async def remove_role(target: Target, name: str) -> int:
 # --- parsing and formatting ------------------------------------------------------------------
 
 
-def _grant(text: str) -> tuple[str, str, list[str]]:
+def _grant(text: str) -> tuple[str, str, tuple[str, ...]]:
     parts = text.split()
     if len(parts) != 3:
         raise click.UsageError(
             f"--grant {text!r}: expected namespace, service and actions, as in"
             " 'prod default/shop-* read,register'"
         )
-    return parts[0], parts[1], parts[2].split(",")
+    return parts[0], parts[1], tuple(parts[2].split(","))
+
+
+def _expiry_ms(expires: str | None) -> int:
+    return 0 if expires is None else int(time.time() * 1000) + span_ms(expires, "--expires")
 
 
 def span_ms(text: str, option: str) -> int:

@@ -34,8 +34,6 @@ TOKEN_HASH_BYTES = 32
 _PER_PART = 100
 """The maximum number of users or tokens in one log entry. Each takes at most 2 KiB."""
 _ROLES_BYTES_PER_PART = 192 << 10
-_ROLE_BYTES_BESIDE_PATTERNS = 2 << 10
-"""An upper bound on the encoded size of a role, not counting its namespace and service patterns."""
 
 T = TypeVar("T")
 
@@ -58,6 +56,12 @@ class Role:
     def pattern_bytes(self) -> int:
         """The total size of the namespace and service patterns in this role's grants."""
         return sum(len(each.namespace.encode() + each.service.encode()) for each in self.grants)
+
+    @property
+    def size_bytes(self) -> int:
+        """An upper bound on the role's encoded size."""
+        actions = sum(len(action) + 2 for each in self.grants for action in each.actions)
+        return len(self.name.encode()) + self.pattern_bytes + actions + 9 * (len(self.grants) + 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +171,7 @@ class AccessState:
         roles: list[Role] = []
         size_bytes = 0
         for role in whole.roles:
-            role_bytes = role.pattern_bytes + _ROLE_BYTES_BESIDE_PATTERNS
+            role_bytes = role.size_bytes
             if roles and size_bytes + role_bytes > _ROLES_BYTES_PER_PART:
                 yield AccessChange(roles=tuple(roles))
                 roles, size_bytes = [], 0
@@ -480,7 +484,14 @@ def _set_role(state: AccessState, role: Role, built_in: BuiltIn) -> AccessDecisi
             field="grants",
             limit=limits.ACCESS_ROLE_BYTES_MAX,
         )
-    verb = "Changed" if role.name in state.roles else "Made"
+    before, most = state.roles.get(role.name), limits.ACCESS_ROLES_BYTES_MAX
+    added_bytes = role.size_bytes - (before.size_bytes if before else 0)
+    if added_bytes > max(0, most - sum(each.size_bytes for each in state.roles.values())):
+        raise LimitExceededError(
+            f"all roles together may have {most} bytes: remove some, or let services share a role",
+            limit=most,
+        )
+    verb = "Changed" if before else "Made"
     return AccessDecision(AccessChange(roles=(role,)), f"{verb} role {role.name}.")
 
 

@@ -35,6 +35,8 @@ _LDAP_PREFIX = "LDAP_"
 _NAME = re.compile(r"[\w.@-]+")
 _SHORT_NAME = re.compile(r"[\w.-]{1,48}", re.ASCII)
 _OWN_LOGIN = "give its applications a user or token of ss-govern before the switch"
+_GRANTS_PER_ROLE = 32
+"""Fixed, so that a repeated import splits a role as the first one did."""
 
 
 class ImportRemark(NamedTuple):
@@ -169,7 +171,7 @@ class _Planner:
     def _translated(self, role: str) -> list[str]:
         """Return our names for a role. One with many grants becomes several."""
         if role not in self._our_roles:
-            grants, most = self._grants(role), limits.ACCESS_GRANTS_MAX
+            grants, most = self._grants(role), _GRANTS_PER_ROLE
             parts = [
                 Role(_role_name(role, start // most), tuple(grants[start : start + most]))
                 for start in range(0, len(grants), most)

@@ -230,16 +230,20 @@ async def change_own_password(
     await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
 
 
+def expiry_ms(days: str, renderer: Renderer, now_ms: int) -> int:
+    """Return when a token with a chosen lifetime expires, or 0 for never."""
+    if days not in map(str, LIFETIMES_DAYS):
+        raise InvalidArgumentError(renderer.say("choose_days"), field="days")
+    return now_ms + int(days) * _DAY_MS if int(days) else 0
+
+
 async def _new_token(
     wanted: AccessForm, administration: AccessAdministration, renderer: Renderer, now_ms: int
 ) -> FormResult:
-    days = wanted.value("days")
-    if days not in map(str, LIFETIMES_DAYS):
-        raise InvalidArgumentError(renderer.say("choose_days"), field="days")
+    expires_at_ms = expiry_ms(wanted.value("days"), renderer, now_ms)
     roles, owner = wanted.form.get("roles", ()), wanted.value("owner")
     if not roles and not owner:
         raise InvalidArgumentError(renderer.say("choose_roles"), field="roles")
-    expires_at_ms = now_ms + int(days) * _DAY_MS if int(days) else 0
     answer = await administration.create_token(
         owner=owner, roles=roles, note=wanted.value("note"), expires_at_ms=expires_at_ms
     )

@@ -38,6 +38,7 @@ from ssgovern.server.api.http.console import (
     assets,
     client_views,
     event_views,
+    grant_form,
     namespaces,
     search,
     service_frame,
@@ -165,6 +166,7 @@ class Console:
         self._add_pages(self._site)
         self._add_handlers(self._site)
         search.add(self._site)
+        grant_form.add(self._site)
         self._packages = [it.menu for it in extensions() if not it.package.startswith("ssgovern.")]
         for each in extensions():
             if each.pages:
@@ -496,7 +498,8 @@ class Console:
     def _of_service(self, call: ConsoleCall) -> dict[str, object]:
         key = key_of(call)
         may_write = self._site.allows(call, "write", key)
-        return {"key": key, "filters": table_query_of(call), "may_write": may_write}
+        may = {"may_write": may_write, "may_grant": call.who and "admin" in call.who.everywhere}
+        return {"key": key, "filters": table_query_of(call), **may}
 
     async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")

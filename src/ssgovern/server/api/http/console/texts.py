@@ -669,6 +669,18 @@ OWN_TEXTS = {
     ),
     "role_rights": Text("Rights", "权限"),
     "token_note_help": Text("Shown in lists and in the audit log.", "显示在列表和审计日志中。"),
+    "grant_access": Text("Grant access", "授予权限"),
+    "grant_calls": Text("Services that it calls", "它调用的服务"),
+    "grant_uses": Text("Features that it uses", "它使用的功能"),
+    "grant_more": Text("More", "更多"),
+    "grant_reads": Text("Shared configuration items", "共享配置项"),
+    "grant_provides": Text("Dubbo packages that it provides", "它提供的 Dubbo 包"),
+    "grant_consumes": Text("Dubbo packages that it calls", "它调用的 Dubbo 包"),
+    "grant_replace": Text("Replace the role if it has other grants", "角色的授权不同时替换它"),
+    "grant_differs": Text(
+        "The role {name} has other grants. Check the lines with + and - before you replace it.",
+        "角色 {name} 的授权不同。替换之前，请检查带 + 和 - 的行。",
+    ),
     "token_expiry": Text("Expiry", "过期时间"),
     "password_text": Text(
         "All logins made with the old password will end.", "使用旧密码登录的人需要重新登录。"

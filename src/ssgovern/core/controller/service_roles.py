@@ -1,0 +1,183 @@
+"""The least role of a service, for the command `access grant` and for the console. Pure.
+
+Invariant: the role can change only the service's own names, and the names that its needs state.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.core.controller.access import ANY, Grant, Role
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+
+USES = (
+    *("config", "spring-config", "consul-config", "zookeeper-config", "secrets"),
+    *("dubbo", "dubbo-zookeeper", "sentinel", "seata", "transactions", "telemetry"),
+)
+NOTE_CHARS_MAX = limits.ACCESS_NOTE_BYTES_MAX // 4
+"""So much of any service's name fits into the note of its token."""
+_READ, _PUBLISH = "config-read", "config-read,config-publish"
+_Rights = Iterator[tuple[str, str]]
+"""Patterns of the form `GROUP/NAME`, each with its comma-separated actions."""
+
+
+class ServiceNeeds(NamedTuple):
+    """A service, and the options of `access grant` that describe it."""
+
+    key: ServiceKey
+    calls: Sequence[str] = ()
+    uses: Sequence[str] = ()
+    reads: Sequence[str] = ()
+    profiles: Sequence[str] = ()
+    provides: Sequence[str] = ()
+    consumes: Sequence[str] = ()
+    dubbo_group: str = ""
+
+
+def words_in(texts: Iterable[str]) -> list[str]:
+    """Split lists whose words are separated by commas or spaces."""
+    return re.findall(r"[^,，、\s]+", " ".join(texts))
+
+
+def least_role(needs: ServiceNeeds, more: Iterable[Grant] = ()) -> Role:
+    """Return a service's role, whatever the order of its needs. Raises InvalidArgumentError."""
+    _check(needs)
+    actions: dict[tuple[str, str], set[str]] = {}
+    for pattern, rights in _rights(needs):
+        actions.setdefault((needs.key.namespace, pattern), set()).update(rights.split(","))
+    for each in more:
+        actions.setdefault((each.namespace, each.service), set()).update(each.actions)
+    if len(actions) > (most := limits.ACCESS_GRANTS_MAX):
+        raise InvalidArgumentError(
+            f"the service needs {len(actions)} grants, and a role may have {most}: name several"
+            " services or packages with one pattern, such as shop-*",
+            field="calls",
+        )
+    grants = (Grant(*place, tuple(sorted(actions[place]))) for place in sorted(actions))
+    return Role(_role_name(needs.key), tuple(grants))
+
+
+def grant_lines(role: Role, before: Role | None) -> list[str]:
+    """Spell a role's grants as `--grant` does; `+` and `-` mark the changes to an existing role."""
+    new, old = (
+        [f"{e.namespace} {e.service} {','.join(sorted(e.actions))}" for e in each.grants]
+        for each in (role, before or role)
+    )
+    kept_or_added = [f"{' ' if line in old else '+'} {line}" for line in new]
+    return [*kept_or_added, *(f"- {line}" for line in old if line not in new)]
+
+
+def grants_differ(role: Role, before: Role | None) -> bool:
+    """Whether storing a role would change the rights of an existing one."""
+    return not all(line.startswith(" ") for line in grant_lines(role, before))
+
+
+def _role_name(key: ServiceKey) -> str:
+    name = ".".join(("service", *key))
+    if (
+        re.fullmatch(r"\w+(\.[\w-]+){3}", name)
+        and len(name.encode()) <= limits.ACCESS_NAME_BYTES_MAX
+    ):
+        return name
+    digest = hashlib.sha256(" ".join(key).encode()).hexdigest()[:12]
+    return f"service.{re.sub(r'[^A-Za-z0-9-]', '_', key.service)[:40]}.{digest}"
+
+
+def _check(needs: ServiceNeeds) -> None:
+    names = {**needs.key._asdict(), "dubbo_group": needs.dubbo_group or DEFAULT_GROUP}
+    for field, name in names.items():
+        check_name(field, name)
+        # In a grant, such a name would mean another group, or another service's rules.
+        if "/" in name or name.startswith("@"):
+            raise InvalidArgumentError(
+                f"{field} {name!r} may not contain '/' or begin with '@'", field=field
+            )
+    if unknown := [each for each in needs.uses if each not in USES]:
+        raise InvalidArgumentError(
+            f"uses {unknown[0]!r:.60}: choose from {', '.join(USES)}", field="uses"
+        )
+    if any(each.startswith("dubbo") for each in needs.uses) != bool(
+        needs.provides or needs.consumes
+    ):
+        raise InvalidArgumentError(
+            "for Dubbo, state both that the service uses dubbo or dubbo-zookeeper, and the Java"
+            " packages that it provides or consumes",
+            field="provides",
+        )
+
+
+def _in(group: str, name: str) -> str:
+    return name if "/" in name else f"{group}/{name}"
+
+
+def _rights(needs: ServiceNeeds) -> _Rights:
+    (_, group, name), uses = needs.key, needs.uses
+    yield f"{group}/{name}", "read,register"
+    for callee in needs.calls:
+        yield _in(group, callee), "read"
+    for item in _items(needs):
+        yield _in(group, item), f"{_READ},config-read-secret" if "secrets" in uses else _READ
+    if "sentinel" in uses:
+        yield f"SENTINEL_GROUP/{name}-*", _READ
+    if "seata" in uses:
+        # Seata's default group differs between its registries and releases.
+        yield "*/seata-server", "read"
+    if "telemetry" in uses:
+        yield f"{DEFAULT_GROUP}/{name}", "telemetry-write"
+    for suffix in ("", ".*") if "transactions" in uses else ():
+        yield f"{DEFAULT_GROUP}/{name}{suffix}", "transactions-begin,transactions-serve"
+        for callee in needs.calls:
+            yield f"{DEFAULT_GROUP}/{callee.rpartition('/')[2]}{suffix}", "transactions-begin"
+    if needs.provides or needs.consumes:
+        yield from _rights_of_dubbo(needs)
+
+
+def _items(needs: ServiceNeeds) -> Iterator[str]:
+    """Yield the configuration items. `orders*` would also cover those of `orders-admin`."""
+    name, uses = needs.key.service, needs.uses
+    yield from needs.reads
+    if "config" in uses:
+        yield name
+    for stem in (name, "application"):
+        if "spring-config" in uses or ("config" in uses and stem == name):
+            yield from (f"{stem}.*", *(f"{stem}-{each}.*" for each in needs.profiles))
+        if "consul-config" in uses:
+            yield from (f"consul/config/{stem}/*", f"consul/config/{stem},*")
+        if "zookeeper-config" in uses:
+            yield from (f"zookeeper-config/{stem}/*", f"zookeeper-config/{stem},*")
+
+
+def _rights_of_dubbo(needs: ServiceNeeds) -> _Rights:
+    name, given = needs.key.service, needs.dubbo_group
+    given = DEFAULT_GROUP if given == "DEFAULT_GROUP" else given
+    group, group_of_items = given or DEFAULT_GROUP, given or "dubbo"
+    yield f"{group}/{name}", "read,register"
+    for callee in needs.calls if needs.consumes else ():
+        yield _in(group, callee), "read"
+    yield "dubbo/*", _READ
+    # The group is MIGRATION in Dubbo 2.7, and DUBBO_SERVICEDISCOVERY_MIGRATION in Dubbo 3.
+    yield f"*MIGRATION/{name}.*", _READ
+    for each in filter(None, (name, given)):
+        yield f"{each}/dubbo.properties", _READ
+    for package in (*needs.provides, *needs.consumes):
+        interfaces = package if ANY in package else f"{package}.*"
+        is_own = package in needs.provides
+        yield f"{group}/providers:{interfaces}", "read,register" if is_own else "read"
+        yield f"mapping/{interfaces}", _PUBLISH if is_own else _READ
+        if package in needs.consumes:
+            yield f"{group}/consumers:{interfaces}", "read,register"
+        if "dubbo" in needs.uses:
+            yield f"{group_of_items}/{interfaces}:{name}", "config-publish"
+        if "dubbo-zookeeper" in needs.uses:
+            yield f"dubbo2-mapping/{interfaces}", _PUBLISH if is_own else _READ
+            # A consumer also describes itself there, and first creates each parent folder.
+            yield f"dubbo-metadata/{interfaces}", _PUBLISH
+    if "dubbo-zookeeper" in needs.uses:
+        yield from ((f"dubbo-metadata/{name}{below}", _PUBLISH) for below in ("", "/*"))
+        for callee in needs.calls:
+            yield f"dubbo-metadata/{callee.rpartition('/')[2]}/*", _READ
