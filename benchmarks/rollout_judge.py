@@ -21,13 +21,14 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
+from benchmarks.rollout_callers import CallerTraffic
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED, WORSE, Deployment
-from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging import baseline, callers
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
-from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.states import caller_blame, machine
 from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.model import ServiceKey
 
@@ -64,6 +65,13 @@ class Setting:
     """The routes that the judge can tell apart. With 0, it has only the totals."""
     part: float = 1.0
     """The share of the calls that go to the one route on which `sign` is broken."""
+    keys: int = 0
+    """Each new instance must cache so many keys for the first route, and each miss is slow."""
+    callers: int = 0
+    trouble: str = ""
+    """What some callers do by themselves; see `CallerTraffic`."""
+    breaks: float = 0.0
+    """The share of the first caller's calls that fail if the new version answers them."""
 
 
 class Route(NamedTuple):
@@ -91,6 +99,17 @@ GOOD |= {
     f"200 routes, {name}": replace(GOOD[name], routes=200)
     for name in ("calm", "a shared outage", "hiccups, cold starts", "a scanner's 404s")
 }
+_CALLERS = {
+    f"{callers} callers, {trouble}": Setting(callers=callers, trouble=trouble)
+    for callers in (3, 200)
+    for trouble in ("calm", "noisy", "deploying", "with outages")
+}
+GOOD |= {
+    "a cold cache of 50 keys": Setting(keys=50),
+    "a cold cache of 500 keys": Setting(keys=500),
+    "a cold cache on a route": Setting(keys=50, part=0.3, routes=20, instances=1),
+    **_CALLERS,
+}
 _WAYS = ("4xx", "3xx", "dependencies", "error-logs", "ejected", "silent")
 BAD = {
     "fails every call": Setting(failing=1.0),
@@ -102,6 +121,8 @@ BAD = {
     "makes both fail 40 %": Setting(spoils=0.4),
     "makes both fail 10 %": Setting(spoils=0.1),
     "slow in 30 %": Setting(slow=0.3),
+    "slow in 30 %, and cold": Setting(slow=0.3, keys=50),
+    **{f"breaks 1 of {name}": replace(each, breaks=1 / 3) for name, each in _CALLERS.items()},
     "7 % get 4xx, totals only": Setting(sign="4xx", part=0.07, instances=1),
     "40 % get 3xx, totals only": Setting(sign="3xx", part=0.4, instances=1),
     **{
@@ -126,6 +147,10 @@ class Traffic:
         self._outage = outage_s, outage_s + self._rng.uniform(60, 300)
         self._user = self._rng.random()
         self._routes = self._drawn_routes()
+        self._cached = 0.0
+        self.callers = CallerTraffic(
+            setting.callers, setting.trouble, rate, self._rng, self._binomial
+        )
         self.harmed = 0.0
         self.first_withdrawal_s = math.inf
 
@@ -135,6 +160,27 @@ class Traffic:
             self._shares.append((now_s + _APPLIED_S, share, is_reversed))
             if not share:
                 self.first_withdrawal_s = min(self.first_withdrawal_s, now_s - self.started_s)
+
+    def of_callers(self, start_s: int) -> callers.CallerInterval:
+        """Draw the calls that the callers receive in ten seconds."""
+        moments_s = (start_s + n + 0.5 for n in range(10))
+        shares = [next(e[1] for e in reversed(self._shares) if e[0] <= at_s) for at_s in moments_s]
+        broken = self._setting.breaks * sum(shares) / 10
+        self.harmed += 10 * self._rate * broken
+        return callers.CallerInterval(1000 * start_s, self.callers.draw(start_s - _START_S, broken))
+
+    @property
+    def widest(self) -> float:
+        """The largest share that the new version has had."""
+        return max(each[1] for each in self._shares)
+
+    def _missed(self, calls: int) -> float:
+        """Fill the new instances' caches; return the share of these calls that missed them."""
+        if not (size := self._setting.keys * self.new_instances):
+            return 0.0
+        misses = (size - self._cached) * -math.expm1(-calls / size)
+        self._cached += misses
+        return misses / calls
 
     def _drawn_routes(self) -> list[Route]:
         """Return the routes. If only a part of the calls is broken, the first route has it."""
@@ -237,7 +283,8 @@ class Traffic:
             refused = self._binomial(calls - failed, route.refused + (sign in ("4xx", "gone")))
             answered = calls - failed - refused
             redirected = self._binomial(answered, route.redirected + (sign == "3xx"))
-            slowest = self._binomial(calls, slow + (sign == "slow"))
+            missed = self._missed(calls) if is_new and not rank else 0.0
+            slowest = self._binomial(calls, slow + missed + (sign == "slow"))
             slower = self._binomial(calls - slowest, 0.08)
             counts = calls - slower - slowest, slower, slowest
             took_ms = route.took_ms * (1.2 if is_busy else 1)
@@ -268,7 +315,7 @@ class Ending(NamedTuple):
     is_rolled_back: bool
     all_traffic_s: float
     has_told: bool = False
-    """Whether a person was told that the service has not recovered."""
+    """Whether a person was told that the service or a caller has not recovered."""
     is_stalled: bool = False
     """Whether it had no verdict after 100 minutes."""
 
@@ -292,6 +339,8 @@ def ours(traffic: Traffic) -> Ending:
     drawn = [traffic.interval(each) for each in range(_START_S - 600, _START_S, 10)]
     all_traffic_s, has_told = math.inf, False
     before = baseline.before_change(drawn, is_all=True)
+    of_callers = [traffic.of_callers(each) for each in range(_START_S - 600, _START_S, 10)]
+    rollout.caller_watch = callers.frozen(of_callers)
     for start_s in range(_START_S, _LONGEST_S, 10):
         state = None
         while state != rollout.state and not rollout.is_decided:
@@ -299,13 +348,18 @@ def ours(traffic: Traffic) -> Ending:
             through_ms = machine.counted_through_ms(rollout)
             counts = drawn[max(0, (through_ms - drawn[0].start_ms) // 10_000) :]
             running = rollout.wanted_new, traffic.instances
-            machine.advance(rollout, Seen(now_ms, *running, None, counts, before=before))
-        has_told |= rollout.awaits_recovery and machine.is_stalled(rollout, now_ms)
+            from_ms = caller_blame.counted_through_ms(rollout) or now_ms
+            complete = of_callers[(from_ms - drawn[0].start_ms) // 10_000 : -1]
+            seen = Seen(now_ms, *running, None, counts, before=before, callers=complete)
+            machine.advance(rollout, seen)
+        is_withdrawn = rollout.awaits_recovery or rollout.awaits_callers
+        has_told |= is_withdrawn and machine.is_stalled(rollout, now_ms)
         traffic.new_instances = rollout.wanted_new
         traffic.steer(now_ms / 1000, rollout.percent / ALL, is_reversed=bool(rollout.strikes))
         if rollout.percent == ALL:
             all_traffic_s = min(all_traffic_s, now_ms / 1000 - traffic.started_s)
         drawn.append(traffic.interval(start_s))
+        of_callers.append(traffic.of_callers(start_s))
         if rollout.is_decided:
             break
         now_ms = 1000 * (start_s + 10 + _COUNTED_S)
@@ -364,6 +418,9 @@ def cell(
         withdrawals_s = sorted(each.first_withdrawal_s + _APPLIED_S for each in traffics)
         found[judge.__name__] = {
             "rolled_back": sum(each.is_rolled_back for each in endings) / runs,
+            "stopped_early": sum(e.is_rolled_back and e.all_traffic_s == math.inf for e in endings)
+            / runs,
+            "widest": statistics.median(each.widest for each in traffics),
             "told": sum(each.has_told for each in endings) / runs,
             "stalled": sum(each.is_stalled for each in endings) / runs,
             "withdrawn": sum(each < math.inf for each in withdrawals_s) / runs,
@@ -380,6 +437,7 @@ def _text(name: str, found: dict[str, float]) -> str:
     if name in GOOD:
         others = ", ".join(f"{100 * found[e]:.1f} %" for e in ("withdrawn", "told", "stalled"))
         return f"{share}, {others}, {found['all_traffic_s'] / 60:.0f} min"
+    share += f", {100 * found['stopped_early']:.1f} %"
     return f"{share}, {found['median_s']:.0f}/{found['p95_s']:.0f} s, {found['harmed']:.0f}"
 
 
@@ -396,7 +454,9 @@ def main() -> None:
     arguments = parser.parse_args()
     if not arguments.json:
         print("good versions: rolled back, withdrawn, told a person, stalled, median time to all")
-        print("bad versions: rolled back, median/p95 time to the withdrawal, median calls harmed")
+        print(
+            "bad versions: rolled back, before all traffic, median/p95 to withdrawal, calls harmed"
+        )
     with ProcessPoolExecutor(arguments.jobs) as pool:
         cells = {
             (name, rate): pool.submit(
@@ -409,7 +469,7 @@ def main() -> None:
                 is_deployed=arguments.deployed,
             )
             for name in GOOD | BAD
-            if re.search(arguments.only, name)
+            if re.search(arguments.only, name) and not (arguments.deployed and "callers" in name)
             for rate in arguments.rates
         }
         for (name, rate), future in cells.items():

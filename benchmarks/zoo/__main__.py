@@ -41,6 +41,9 @@ _SAMPLERS = {"spring": "parentbased_always_on", "traced": "always_on"}
 _BREAKER = "{failure: {slower-than: 1s}, open-when: {in-a-row: 3}}"
 _EXPORTS = {"rare-route": 0.03, "lost-route": 0.03, "slow-route": 0.2}
 """For some releases, the share of the calls that go to a second route."""
+_OUTAGES = {"outage": ("outage", 30), "caller-outage": ("caller-outage-caller", 60)}
+"""For some releases, the service that fails from the second step on, and for how many seconds."""
+_UNROLLED = "unrolled", "unrolled-bad", "caller-unrolled", "otel-bad"
 _Start = Callable[[], subprocess.Popen[bytes]]
 
 
@@ -60,7 +63,9 @@ class Ending(NamedTuple):
         if self.release.name == "front-end" and self.harmed > 2:
             return False
         is_bad = self.release.kind == "caught"
-        return self.state in (("reverting", "worse") if is_bad else ("retiring", "no-worse"))
+        return self.state in (
+            ("reverting", "worse", "caller worse") if is_bad else ("retiring", "no-worse")
+        )
 
     def __str__(self) -> str:
         what = {"reverting": "rolled back", "retiring": "promoted"}.get(self.state, self.state)
@@ -68,7 +73,7 @@ class Ending(NamedTuple):
             self.strikes
         )
         mark = "" if self.is_expected else "  UNEXPECTED"
-        return f"{self.release.name:15}{what:13}{self.harmed:5} harmed  {strikes}{mark}"
+        return f"{self.release.name:17}{what:13}{self.harmed:5} harmed  {strikes}{mark}"
 
 
 class Users:
@@ -79,9 +84,9 @@ class Users:
         self.calls = self.harmed = 0
         self._cookies = [""] * 40
 
-    def of_reader(self) -> Users:
-        """Return the users of the other service that reads this one's item."""
-        return Users(self._http, f"{self._url}-reader", "")
+    def of(self, neighbour: str) -> Users:
+        """Return the users of this service's `caller`, or of the other `reader` of its item."""
+        return Users(self._http, f"{self._url}-{neighbour}", "")
 
     async def _load_page(self) -> None:
         browser = random.randrange(len(self._cookies))
@@ -143,7 +148,8 @@ async def _roll_out(
         await place.post("/rollouts/default", service=service, **plan)
         process, found = start(), await place.rollout(service)
         await asyncio.sleep(3)
-    outage = place.folder / f"{service}.outage"
+    down, down_s = _OUTAGES.get(release.name, (service, 0))
+    outage = place.folder / f"{down}.outage"
     while found["state"] not in ("done", "rolled-back") and time.monotonic() < deadline_s:
         await asyncio.sleep(3)
         process = process if process.poll() is None else start()
@@ -152,7 +158,7 @@ async def _roll_out(
         if found["waits_for"] == "winner":
             break
         outage.unlink(missing_ok=True)
-        if release.name == "outage" and shifts_ms and time.time() < shifts_ms[0] / 1000 + 30:
+        if shifts_ms and time.time() < shifts_ms[0] / 1000 + down_s:
             outage.touch()
     if release.name == "fails" and found["state"] == "rolled-back":
         await asyncio.to_thread(stop, process)
@@ -170,7 +176,7 @@ async def _roll_out(
     return Ending(
         release,
         "not judged" if found["unjudged"] else next(verdicts, "undecided"),
-        [each["sign"] or each["cause"] for each in strikes],
+        [e["caller"]["route"] if e["caller"] else e["sign"] or e["cause"] for e in strikes],
         (strikes[0]["time_ms"] - shifted_ms) / 1000 if strikes else 0,
         harmed,
     )
@@ -191,7 +197,11 @@ async def _verdict(place: Place, service: str) -> str:
         for each in listed.get("changes", ()):
             if each["id"].endswith("#v2") and each["verdict"] not in ("", "judging"):
                 print(f"{service}: {each['verdict_text']}")
-                return str(each["verdict"])
+                return (
+                    "caller worse"
+                    if "but a caller" in each["verdict_text"]
+                    else str(each["verdict"])
+                )
 
 
 async def _holds(condition: bool) -> bool:
@@ -210,7 +220,26 @@ async def _scan(place: Place, ports: Sequence[int]) -> None:
                 await (await place.http.get(f"http://127.0.0.1:{port}/wp-admin")).read()
 
 
+async def _worker(place: Place, release: Release) -> Ending:
+    def start(version: str) -> subprocess.Popen[bytes]:
+        program = sys.executable, "-m", "benchmarks.zoo.worker"
+        return place.start(f"{release.name}.{version}", *program, release.name, version)
+
+    old, sender = start("v1"), start("sender")
+    await asyncio.sleep(60)
+    await asyncio.to_thread(stop, old)
+    new = start("v2")
+    verdict = await _verdict(place, release.name)
+    for each in (sender, new):
+        await asyncio.to_thread(stop, each)
+    failed = (place.folder / f"{release.name}.v2.log").read_text().count("raised unexpected")
+    print(ending := Ending(release, verdict, [], 0, failed), flush=True)
+    return ending
+
+
 async def _python(place: Place, service: str, release: Release, users: Users) -> Ending:
+    if release.name.startswith("worker"):
+        return await _worker(place, release)
     ports = {"v1": free_port(), "v2": free_port()}
 
     def start(version: str, name: str = service) -> subprocess.Popen[bytes]:
@@ -219,7 +248,7 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
         return place.start(f"{name}.{version}", *program, name, release.name, version, port)
 
     async def replace_old() -> None:
-        await until(lambda: place.runs(service, "v2"))
+        await until(lambda: place.runs(service, port=ports["v2"]))
         await asyncio.sleep(5)
         await asyncio.to_thread(stop, old)
 
@@ -227,7 +256,11 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
         await _publish_shared_item(place, f"{service}-reader")
     async with place.starting:
         old = start("v1")
-        await until(lambda: place.runs(service, "v1"))
+        await until(lambda: place.runs(service, port=ports["v1"]))
+        if release.name.startswith("caller-"):
+            start("v1", f"{service}-caller")
+            await until(lambda: place.runs(f"{service}-caller", "v1"))
+            users = users.of("caller")
     async with asyncio.TaskGroup() as tasks:
         calling = [tasks.create_task(users.run())]
         if release.name == "scanned":
@@ -237,15 +270,17 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
         if release.name == "shared-item":
             new = itertools.repeat(start("v1", f"{service}-reader")).__next__
             await until(lambda: place.runs(f"{service}-reader", "v1"))
-            users, plan = users.of_reader(), {"config": "shared.json", "steps": [100], **_QUICKLY}
+            users, plan = users.of("reader"), {"config": "shared.json", "steps": [100], **_QUICKLY}
             calling.append(tasks.create_task(users.run()))
         await asyncio.sleep(20)
-        if release.name.startswith("in-place"):
+        if release.name == "caller-deploys":
+            asyncio.get_running_loop().call_later(15, start, "v2", f"{service}-caller")
+        elif release.name.startswith("in-place"):
             tasks.create_task(replace_old())
-        elif release.name in ("deployed-bad", "unrolled-bad", "unrolled"):
+        elif release.name in ("deployed-bad", *_UNROLLED):
             new = itertools.repeat(new()).__next__
             await replace_old()
-        if release.name.startswith("unrolled"):
+        if release.name in _UNROLLED:
             ending = Ending(release, await _verdict(place, service), [], 0, users.harmed)
         else:
             ending = await _roll_out(place, service, release, users, new, **plan)
@@ -306,7 +341,10 @@ async def _front(front: str, only: str, folder: Path) -> list[Ending]:
     releases = [e for e in SPRING_RELEASES.get(front, RELEASES) if re.search(only, e.name)]
     releases = [each for each in releases if (front, each.name) != ("sdk", "front-end")]
     services = ["spring"] if front in _SAMPLERS else [each.name for each in releases]
-    services.append("shared-item-reader")
+    services += [
+        "shared-item-reader",
+        *(f"{e}-caller" for e in services if e.startswith("caller-")),
+    ]
     unlimited = aiohttp.ClientTimeout()
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=0), timeout=unlimited

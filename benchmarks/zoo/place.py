@@ -103,10 +103,11 @@ class Place:
             await asyncio.sleep(2)
         return found
 
-    async def runs(self, service: str, version: str) -> bool:
-        """Whether a healthy instance of a version is listed."""
+    async def runs(self, service: str, version: str | None = None, port: int = 0) -> bool:
+        """Whether a healthy instance of a version, or at a port, is listed."""
         found = await self.get(f"{_API}/services/default/{service}")
-        return any(e["version"] == version and e["healthy"] for e in found.get("instances", ()))
+        healthy = (each for each in found.get("instances", ()) if each["healthy"])
+        return any(each["version"] == version or each["port"] == port for each in healthy)
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:

@@ -33,6 +33,8 @@ class Instance:
         self._database = sqlite3.connect(":memory:")
         self._calls, self._first_s = 0, 0.0
         self._script, self._item = f"/{version}.js", None
+        self._release, self._cached = release, set[int]()
+        self._http: Any = None
         if release == "shared-item":
             registry = ssgovern.blocking.connect(client_name=service)
             registry.open()
@@ -48,6 +50,13 @@ class Instance:
         await send({"type": "http.response.body", "body": body})
 
     async def _answer(self, method: str, path: str) -> tuple[int, bytes]:
+        if self._service.endswith("-caller"):
+            return await self._as_caller(path)
+        if self._release == "cold-cache":
+            if self._change and (key := hash(path) % 50) not in self._cached:
+                self._cached.add(key)
+                await asyncio.sleep(0.15)
+            return _RIGHT
         if method == "POST":
             return (403, b"") if self._change else _RIGHT
         if path == "/page":
@@ -85,6 +94,18 @@ class Instance:
             return 500, b""
         return await self._changed(int(path.removeprefix("/items/"))) or _RIGHT
 
+    async def _as_caller(self, path: str) -> tuple[int, bytes]:
+        """Call the released service, and fail if its answer has changed."""
+        callee = self._service.removesuffix("-caller")
+        self._http = self._http or ssgovern.aiohttp.session()
+        async with self._http.get(f"http://{callee}{path}") as answer:
+            if await answer.read() != b"right":
+                return 500, b""
+        failing = 0.5 if self._change or Path(f"{self._service}.outage").exists() else 0.0
+        if self._release == "caller-noisy":
+            failing = 0.3 if time.time() % 130 < 20 else 0.03
+        return (500, b"right") if random.random() < failing else _RIGHT
+
     async def _changed(self, item: int) -> tuple[int, bytes] | None:
         """Do what the new version does differently."""
         change = self._change
@@ -110,7 +131,11 @@ class Instance:
             "one-route": (500, b"") if item % 5 == 0 else None,
             "wears-out": (503, b"") if self._calls >= 60 else None,
             **dict.fromkeys(
-                ("in-place-bad", "deployed-bad", "unrolled-bad"), (500, b"") if item % 2 else None
+                ("in-place-bad", "deployed-bad", "unrolled-bad", "otel-bad"),
+                (500, b"") if item % 2 else None,
+            ),
+            **dict.fromkeys(
+                ("caller-broken", "caller-unrolled"), None if item % 3 else (200, b"renamed")
             ),
             "wrong-path": (404, b""),
             "wrong-key": (401, b"") if item % 2 else None,
@@ -143,7 +168,8 @@ def main(service: str, release: str, version: str, port: str) -> None:
         time.sleep(3600)
     ssgovern.configure_reporting(log_level="info" if release == "chatty" else "warning")
     app: Any = Instance(service, release, version)
-    app = _traced(app, service, version) if release == "marks-span" else app
+    app = _traced(app, service, version) if release in ("marks-span", "otel-bad") else app
+    version = "" if release == "otel-bad" else version
     app = ssgovern.asgi.govern(
         app, service=service, host="127.0.0.1", port=int(port), version=version
     )

@@ -8,7 +8,7 @@
 `ssgovern.blocking` offers the same API without `async`. Two lines make a service and its calls obey
 the registry's traffic rules:
 
-    app = ssgovern.asgi.govern(app, service="web", port=8000)  # or ssgovern.wsgi
+    app = ssgovern.asgi.govern(app, service="web", port=8000, version="v1")  # or ssgovern.wsgi
     http = ssgovern.httpx.client()  # or ssgovern.aiohttp, .requests, .grpc, .Api
 """
 

@@ -1,7 +1,7 @@
 """Passes the lane, the trace and the caller from the code that queues a Celery task to that task.
 
 app = Celery("shop")
-ssgovern.celery.govern(app, service="shop-worker")
+ssgovern.celery.govern(app, service="shop-worker", version="v1")
 """
 
 from __future__ import annotations
@@ -31,19 +31,23 @@ App = TypeVar("App")
 
 _signals = import_module("celery.signals")
 _services: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+_versions: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 _RUNNING = "ssgovern_running"
 
 
-def govern(app: App, *, service: str = "") -> App:
+def govern(app: App, *, service: str = "", version: str = "") -> App:
     """Run an application's tasks in the context of the request that queued them; return `app`.
 
     Call it where the application is created, so that both the sender and the worker run it.
     `service` names the worker in its calls and logs, and each task is counted as a call of that
-    service. A worker is not registered, and no rule limits a task.
+    service. A worker is not registered, and no rule limits a task. With a `version`, each
+    deployment of the worker is listed, and judged by its tasks.
     """
     if service:
         check_name("service", service)
-    _services[app] = service
+    elif version:
+        raise TypeError("govern() needs the service whose version this is")
+    _services[app], _versions[app] = service, version
     _signals.before_task_publish.connect(_on_publish)
     _signals.worker_init.connect(_on_worker_started)
     _signals.worker_ready.connect(_on_worker_ready)
@@ -62,7 +66,7 @@ def _on_publish(headers: dict[str, Any] | None = None, **_: object) -> None:
 
 def _on_worker_started(sender: Any, **_: object) -> None:
     if service := _services.get(sender.app):
-        governor_of().identify(service)
+        governor_of().identify(service, {"version": _versions[sender.app]})
 
 
 def _on_worker_ready(sender: Any, **_: object) -> None:

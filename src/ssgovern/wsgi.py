@@ -1,6 +1,6 @@
 """Governs a WSGI application: registers it, enforces limits, passes on context, counts calls.
 
-app = ssgovern.wsgi.govern(app, service="payments", port=8000)
+app = ssgovern.wsgi.govern(app, service="payments", port=8000, version="v1")
 """
 
 from __future__ import annotations

@@ -20,10 +20,15 @@ import ssgovern
 from ssgovern.capabilities.rollouts import limits, service, wording
 from ssgovern.capabilities.rollouts.commands.following import RolloutClient
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
+from ssgovern.capabilities.rollouts.judging.callers import (
+    CallerInterval,
+    CallerWatch,
+    WatchedCaller,
+)
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
@@ -59,7 +64,8 @@ class Story:
         self.rollout: Rollout | None = None
         self.commands: list[tuple[str, dict[str, Any]]] = []
         self.answers: list[Rollout] = []
-        self.is_bad = self.is_blind = self.spoils = False
+        self.is_bad = self.is_blind = self.spoils = self.breaks_caller = False
+        self.critical: list[CriticalAlarm] = []
         self._spoilt_until_s = 0.0
         self.counts: Counter[tuple[int, str, bool]] = Counter()
         self.running: dict[str, Any] = {}
@@ -84,7 +90,28 @@ class Story:
     def observer(self, *_: object) -> Any:
         telling = {"tell": self._tell, "tell_stall": self._tell_stall}
         telling |= {"tell_yield": self._tell_yield, "tell_worse": self._tell_worse}
-        return SimpleNamespace(counts=self._counts, began=self._began, **telling)
+        telling |= {"critical": self._critical, "reported": self._nothing}
+        callers = SimpleNamespace(watch=self._watch, counts=self._of_callers, route=self._route)
+        return SimpleNamespace(counts=self._counts, began=self._began, callers=callers, **telling)
+
+    async def _nothing(self) -> list[Any]:
+        return []
+
+    async def _critical(self, _rollout: Rollout) -> list[CriticalAlarm]:
+        return self.critical
+
+    async def _watch(self, *_: object) -> CallerWatch:
+        return CallerWatch(callers={"web": WatchedCaller()})
+
+    async def _route(self, *_: object) -> str:
+        return "GET /cart"
+
+    async def _of_callers(self, rollout: Rollout, _names: object, *times: int) -> Any:
+        def of(each: Interval) -> Calls:
+            return Calls(each.of_both().total, each.new.total if self.breaks_caller else 0)
+
+        counts = await self._counts(rollout, None, *times)
+        return [CallerInterval(each.start_ms, {"web": {"": of(each)}}) for each in counts]
 
     async def _began(self, _rollout: Rollout) -> list[str]:
         return ["errors"] * self.spoils
@@ -317,6 +344,20 @@ def test_start_is_answered_though_its_node_dies(monkeypatch: pytest.MonkeyPatch)
         assert story.answers == []
         story.until(lambda: story.answers)
         assert story.answers[0].number == 1
+
+
+def test_a_callers_alarm_and_its_harm_survive_the_driver(monkeypatch: pytest.MonkeyPatch) -> None:
+    with story_of(monkeypatch, 2, 3) as story:
+        story.breaks_caller = True
+        story.critical = [CriticalAlarm(episode=7, service="web", name="errors")]
+        story.begin()
+        story.until(lambda: story.stalls)
+        story.strike_driver_in("preparing", "kill")
+        assert story.calls_in(30.0) == {"v1"}
+        story.commands.append(("command", {"command": "promote"}))
+        story.strike_driver_in("withdrawn", "kill")
+        assert "GET /cart" in wording.outcome(story.reach("rolled-back", 400.0))
+        story.assert_ends_tidy("reverting")
 
 
 def test_a_rollback_survives_its_driver(monkeypatch: pytest.MonkeyPatch) -> None:

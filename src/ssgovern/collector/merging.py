@@ -14,7 +14,7 @@ from ssgovern.collector.partials import PartialAnswer
 from ssgovern.collector.store import rule_reads
 from ssgovern.collector.store.count_reads import SampleTally
 from ssgovern.collector.totals import BOUNDS_S
-from ssgovern.collector.version_answers import version_fields
+from ssgovern.collector.version_answers import outcome_fields, version_fields
 from ssgovern.collector.views import summed_views
 from ssgovern.errors import NotFoundError
 from ssgovern.sdk.telemetry.quantities import QUANTITIES, STALE_MS, readings_of
@@ -104,6 +104,8 @@ def _of_calls(query: queries.CallsQuery[Any], calls: call_answers.MergedCalls) -
         return call_answers.graph_fields(calls, query)
     if isinstance(query, queries.CallSeriesQuery):
         return call_answers.series_fields(calls, query)
+    if isinstance(query, queries.OutcomesQuery):
+        return outcome_fields(calls, query)
     if isinstance(query, PartsQuery):
         parts = {
             callee: call_answers.breakdown_fields(calls._replace(tallies=some), query)

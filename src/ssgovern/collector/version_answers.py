@@ -1,4 +1,4 @@
-"""Builds the answer from which the judge of rollouts compares versions. Pure."""
+"""Builds the answers from which the judge of rollouts compares versions. Pure."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from typing import Any
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView, RouteCount, route_key
-from ssgovern.capabilities.telemetry.queries import VersionsQuery
+from ssgovern.capabilities.telemetry.queries import OutcomesQuery, VersionsQuery
 from ssgovern.collector.call_answers import MergedCalls, series_fields
-from ssgovern.collector.histograms import CALLEES_FIRST, grouped
+from ssgovern.collector.histograms import CALLEES_FIRST, calls_in, grouped
 from ssgovern.collector.ingest.batch import FAILED_CLASSES
 from ssgovern.collector.store.count_reads import RouteTally
+from ssgovern.collector.views import counted_once
 
 
 def version_fields(
@@ -30,6 +31,13 @@ def version_fields(
         for each in _of_interval(some)
     ]
     return {"step_ms": calls.step_s * 1000, "series": series, "routes": counts}
+
+
+def outcome_fields(calls: MergedCalls, query: OutcomesQuery) -> dict[str, Any]:
+    """Return the fields of an `OutcomeList`."""
+    tallies = counted_once(calls.tallies, calls.step_s, query)
+    rows = grouped(tallies, lambda each: (1000 * each.time_s, each.callee, each.group)).items()
+    return {"outcomes": [(*key, calls_in(some), sum(e.errors for e in some)) for key, some in rows]}
 
 
 def _of_interval(tallies: Sequence[RouteTally]) -> Iterator[RouteCount]:

@@ -28,6 +28,8 @@ from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.pb.configuration_pb2 import ConfigVersion
 
 _SAME_START_MS = 30_000
+_NOTICED_MS = 120_000
+"""A version that only telemetry knows is recorded within this time of its first call."""
 _UNSEEN = Deployment(version="", started_ms=0, verdict=NOT_JUDGED, detail=REASONS["no-change"])
 
 
@@ -45,6 +47,8 @@ async def _changes(cluster: ClusterClient, scope: ChangeScope) -> list[SystemCha
 
 def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
     """Yield a change for each time that the traffic moved, and for the outcome."""
+    # Every reader of the service gets the same text.
+    rollout = rollout.seen_by(lambda _: False)
     key, percent = rollout.key, 0.0
     for event in rollout.events:
         if event.percent == percent and event is not rollout.verdict:
@@ -102,6 +106,7 @@ def deployment_at(
 
 async def _judged(cluster: ClusterClient, changes: list[SystemChange]) -> list[SystemChange]:
     ledger, judged = DeploymentLedger(cluster), []
+    now_ms = (await cluster.registry()).capability("rollouts").runtime.wall_ms()
     for change in changes:
         source, _, version = change.id.partition(f":{change.namespace}/{change.service}#")
         if source in ("start", "first-call") and version:
@@ -114,7 +119,9 @@ async def _judged(cluster: ClusterClient, changes: list[SystemChange]) -> list[S
                 is_exact=source == "start",
             )
             texts = {"verdict_text": nearest.sentence(), "verdict_text_zh": nearest.sentence("zh")}
-            change = change.model_copy(update={"verdict": nearest.verdict, **texts})
+            may_follow = source == "first-call" and now_ms - change.time_ms < _NOTICED_MS
+            if not (nearest is _UNSEEN and may_follow):
+                change = change.model_copy(update={"verdict": nearest.verdict, **texts})
         judged.append(change)
     return judged
 

@@ -1,4 +1,4 @@
-"""`doctor`'s check for rollouts that make no progress."""
+"""`doctor`'s check for rollouts that make no progress, and for services that get no verdicts."""
 
 from __future__ import annotations
 
@@ -6,14 +6,23 @@ from collections.abc import AsyncIterator
 
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.bodies import RolloutList
+from ssgovern.capabilities.rollouts.deployments.model import NO_CALLS, NO_VERSION
+from ssgovern.capabilities.rollouts.deployments.versions import INTERFACES
 from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.telemetry.answers import OutcomeList
+from ssgovern.capabilities.telemetry.queries import OutcomesQuery
 from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.cli.output import counted
+from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding, Level, span
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
+from ssgovern.wire.pb import telemetry_pb2
 
 _WAIT_MS_MAX = 3_600_000
+_NAMED_MAX = 10
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
@@ -41,3 +50,38 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                     ),
                     each.problem or wording.waiting(each),
                 )
+    try:
+        for registry in visit.namespaces:
+            async for finding in _without_verdicts(registry):
+                yield finding
+    except UnavailableError:
+        # The check of telemetry reports a collector that is missing or down.
+        return
+
+
+async def _without_verdicts(registry: Registry) -> AsyncIterator[Finding]:
+    async def services(**fields: object) -> set[str]:
+        scope = {"namespace": registry.namespace, "since": "1h", "points": 4}
+        query = OutcomesQuery.model_validate(scope | fields).model_dump_json().encode()
+        request = telemetry_pb2.TelemetryQueryRequest(kind=OutcomesQuery.kind, query_json=query)
+        answer = await registry.capability("telemetry").ask(
+            "query", request, telemetry_pb2.TelemetryQueryResponse, repeatable=True
+        )
+        counts = OutcomeList.model_validate_json(answer.answer_json)
+        if counts.missing:
+            raise UnavailableError(counts.missing[0].reason)
+        return {each[1] for each in counts.outcomes}
+
+    called = await services()
+    registered = {
+        e.service for e in await registry.services() if not e.service.startswith(INTERFACES)
+    }
+    # A database or an outside host is called too, but nobody here deploys it.
+    own = (called & registered) | await services(side="callee")
+    gaps = (NO_VERSION, own - await services(is_versioned=True)), (NO_CALLS, registered - called)
+    for (why, remedy), names in gaps:
+        if names:
+            what = f"{counted(len(names), 'service')} in {registry.namespace}"
+            problem = f"deployments of {what} get no verdict, because {why.en}"
+            detail = ", ".join(sorted(names)[:_NAMED_MAX])
+            yield Finding("no-verdict", "advice", problem, remedy.en, detail)

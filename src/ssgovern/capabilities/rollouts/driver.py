@@ -17,6 +17,7 @@ from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.dubbo_ports import DubboPorts
 from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls, Tally
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
@@ -25,7 +26,7 @@ from ssgovern.capabilities.rollouts.observing import Observer, Roster, in_time, 
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
 from ssgovern.capabilities.rollouts.reading import turn_of
 from ssgovern.capabilities.rollouts.starting import labelled_instances
-from ssgovern.capabilities.rollouts.states import machine, steering, takeover
+from ssgovern.capabilities.rollouts.states import caller_blame, machine, steering, takeover
 from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import (
@@ -159,11 +160,14 @@ class RolloutDriver:
         was_decided, was_idle = rollout.is_decided, rollout.only_keeps_out
         if not was_idle:
             # The changes do not depend on the tally, which takes long to copy.
-            trial = rollout.model_copy(update={"tally": Tally()}).model_copy(deep=True)
+            trial = rollout.model_copy(update={"tally": Tally(), "caller_watch": None})
+            trial = trial.model_copy(deep=True)
             is_in_place = not self._changes(trial, stored)
             machine.advance(rollout, await self._see(registry, rollout, stored, is_in_place))
-            if rollout.state != trial.state and rollout.events[-1].new is not None:
-                await self._note_alarms(rollout)
+            if rollout.state != trial.state and (
+                rollout.events[-1].new or rollout.events[-1].caller
+            ):
+                await self._add_details(rollout)
         changes = self._changes(rollout, stored)
         rollout.problem = self._problem
         if not changes:
@@ -265,11 +269,28 @@ class RolloutDriver:
             except SsGovernError as error:
                 self._blind = error.message
         before = await self._before(rollout)
+        callers: list[CallerInterval] = []
+        try:
+            if before is not None and rollout.caller_watch is None:
+                rollout.caller_watch = await in_time(self._observer.callers.watch(rollout, before))
+            if counts is not None:
+                rollout.critical = await in_time(self._observer.critical(rollout))
+                callers = await self._caller_counts(rollout)
+        except SsGovernError as error:
+            self._blind = error.message
         count = len if rollout.plan.config else steering.count_processes
         new, old = map(count, steering.sides_of(rollout, stored.instances))
         sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
         readers = self._readers.of(rollout), self._is_followed or not rollout.plan.config
-        return Seen(self._wall_ms(), new, old, behind, *sight, *readers)
+        return Seen(self._wall_ms(), new, old, behind, *sight, *readers, callers)
+
+    async def _caller_counts(self, rollout: Rollout) -> list[CallerInterval]:
+        watch, since_ms = rollout.caller_watch, caller_blame.counted_through_ms(rollout)
+        if watch is None or since_ms is None:
+            return []
+        complete_ms = aligned(self._wall_ms() - limits.ROLLOUT_LAG_MS)
+        times = since_ms, min(complete_ms, since_ms + limits.ROLLOUT_READ_MS)
+        return await in_time(self._observer.callers.counts(rollout, watch.callers, *times))
 
     async def _behind(
         self, registry: Registry, rollout: Rollout, stored: _Stored
@@ -350,12 +371,17 @@ class RolloutDriver:
         history[:0], self._blind = read, ""
         return None
 
-    async def _note_alarms(self, rollout: Rollout) -> None:
+    async def _add_details(self, rollout: Rollout) -> None:
+        """Add the service's alarms, and the route of a caller that the last event names."""
         try:
+            if caller := rollout.events[-1].caller:
+                caller.route = await in_time(
+                    self._observer.callers.route(rollout, caller, self._wall_ms())
+                )
             began = await in_time(self._observer.began(rollout))
         except SsGovernError as error:
             # A rollback must not wait for this.
-            _logger.warning("the rollout in %s cannot read alarms: %s", self._item, error.message)
+            _logger.warning("the rollout in %s lacks details: %s", self._item, error.message)
         else:
             rollout.alarms = sorted({*rollout.alarms, *began})[: limits.ROLLOUT_ALARMS_MAX]
 

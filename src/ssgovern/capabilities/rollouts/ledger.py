@@ -116,6 +116,7 @@ class RolloutLedger(RecordItems):
         events = rollout.events[:1] + rollout.events[1:][-_PAST_EVENTS_MAX:]
         marks: dict[str, object] = {"disabled": {}, "weights": {}, "cohort": [], "kept_out": []}
         marks |= {"last_cohort": [], "takeover": None, "readers": [], "unwatched": []}
+        marks |= {"caller_watch": None}
         summary = rollout.model_copy(update={"events": events, "tally": Tally(), **marks})
         kept = _PastRollouts(rollouts=[summary, *older][: limits.ROLLOUT_HISTORY_MAX])
         await self._write(item, kept, version, {})
@@ -135,5 +136,5 @@ class RolloutLedger(RecordItems):
         found = [await self.read(each.name) for each in wanted[: limits.ROLLOUT_LISTED_MAX]]
         rollouts = [each.rollout for each in found if each is not None]
         for rollout in rollouts:
-            rollout.tally.routes = {}
+            rollout.tally.routes, rollout.tally.trends = {}, {}
         return rollouts

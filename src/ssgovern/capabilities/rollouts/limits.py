@@ -56,6 +56,10 @@ ROLLOUT_ROUTES_READ_MS = 3_000
 """How often a rollout that has taken over from a team's route reads the team's routes."""
 ROLLOUT_READERS_MAX = 200
 """The other readers of an item that its rollout watches. As many more are named."""
+ROLLOUT_CALLERS_MAX = 1_000
+"""The direct callers that a rollout watches, limited so that its record fits into an item."""
+ROLLOUT_CALLERS_READ_MAX = 200
+"""The callers whose baselines one query reads, so that their parsing cannot stall a node."""
 
 DEPLOYMENT_JUDGED_MS = 900_000
 """A deployment is judged by the calls in at most this long after its start."""

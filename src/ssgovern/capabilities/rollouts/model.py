@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Annotated, Literal
 
 from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
 from ssgovern.capabilities.rollouts.judging.signs import SignName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
-from ssgovern.model import ServiceKey
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
 State = Literal[
     "proposed",
@@ -81,6 +83,11 @@ class RolloutPlan(Record):
     ignore: list[SignName] = Field(
         default=[], max_length=20, description="signs that this release changes on purpose"
     )
+    ignore_callers: list[Text] = Field(
+        default=[],
+        max_length=50,
+        description="callers whose failures and alarms do not count; `*`: all",
+    )
     instances: int = Field(
         default=0, ge=0, le=100_000, description="new instances for all traffic; 0: as many as old"
     )
@@ -89,6 +96,25 @@ class RolloutPlan(Record):
     watch_s: Seconds = Field(default=600, description="with all traffic, before the old may go")
     ready_s: Seconds = Field(default=600, description="for new instances to become healthy")
     grace_s: Seconds = Field(default=90, description="for callers that acknowledge nothing")
+
+
+class HarmedCaller(Record):
+    """A direct caller that got worse. It is empty for a reader who may not see that service."""
+
+    service: str = ""
+    route: str = ""
+    since_ms: int = 0
+    calls: int = 0
+    failed: int = 0
+    usual: float = Field(default=0, description="the share of its calls that failed before")
+
+
+class CriticalAlarm(Record):
+    """An alarm that began during a rollout. It has no names for a reader who may not see it."""
+
+    episode: int = Field(description="grows with each alarm that fires")
+    service: str = ""
+    name: str = ""
 
 
 class RolloutEvent(Record):
@@ -107,6 +133,7 @@ class RolloutEvent(Record):
     new_on_route: CallSummary | None = None
     old_on_route: CallSummary | None = None
     is_shared: bool = Field(default=False, description="whether `new` counts both versions")
+    caller: HarmedCaller | None = None
     reader: str = Field(default="", description="another service that the item made worse")
     is_alone: bool = Field(default=False, description="whether only the new version could serve")
 
@@ -185,6 +212,9 @@ class Rollout(Record):
     events: list[RolloutEvent] = Field(default=[])
     tally: Tally = Field(default_factory=Tally)
     baseline: Baseline | None = None
+    caller_watch: CallerWatch | None = None
+    critical: list[CriticalAlarm] = Field(default=[], description="its own and its callers'")
+    accepted_episode: int = Field(default=0, description="the last of them that a person accepted")
     unjudged: str = Field(default="", description="why it was promoted without being judged")
     alarms: list[str] = Field(default=[], description="the service's, if they began meanwhile")
 
@@ -245,6 +275,21 @@ class Rollout(Record):
         return self.state == "withdrawn" and bool(self.baseline and self.baseline.harm)
 
     @property
+    def awaits_callers(self) -> bool:
+        """Whether the new version is withdrawn because a caller got worse."""
+        return self.state == "withdrawn" and bool(self.caller_watch and self.caller_watch.suspects)
+
+    @property
+    def holding_alarms(self) -> list[CriticalAlarm]:
+        """The critical alarms that nobody has accepted, oldest first."""
+        return [each for each in self.critical if each.episode > self.accepted_episode]
+
+    @property
+    def awaits_alarm(self) -> bool:
+        """Whether a critical alarm keeps the rollout at its step."""
+        return self.waits_detail == "critical" and bool(self.holding_alarms)
+
+    @property
     def must_be_stopped(self) -> bool:
         """Whether a worker's new instances had a strike, and work on until somebody stops them."""
         is_struck = self.state == "withdrawn" and not self.wanted_new
@@ -274,3 +319,28 @@ class Rollout(Record):
     def instances_for(self, percent: float) -> int:
         """Return the number of new instances that a share of the traffic needs."""
         return math.ceil(percent * (self.plan.instances or self.old_instances) / ALL)
+
+    def seen_by(self, may_read: Callable[[ServiceKey], bool]) -> Rollout:
+        """Return a copy without the names and figures of the callers that a reader may not see."""
+
+        def is_shown(service: str) -> bool:
+            # Telemetry has no groups, so the right for the default group counts.
+            return service == self.service or may_read(
+                ServiceKey(self.namespace, DEFAULT_GROUP, service)
+            )
+
+        shown, hidden = self.model_copy(), {"caller": HarmedCaller()}
+        shown.events = [
+            e.model_copy(update=hidden) if e.caller and not is_shown(e.caller.service) else e
+            for e in self.events
+        ]
+        shown.critical = [
+            e if is_shown(e.service) else CriticalAlarm(episode=e.episode) for e in self.critical
+        ]
+        if watch := self.caller_watch:
+            shown.caller_watch = CallerWatch(
+                suspects={name if is_shown(name) else "": n for name, n in watch.suspects.items()},
+                worse=sorted({name if is_shown(name) else "" for name in watch.worse}),
+                withdrawals=watch.withdrawals,
+            )
+        return shown

@@ -10,12 +10,14 @@ from typing import Protocol, TypeVar
 
 from ssgovern.bilingual import LANGUAGES, Language, Text, in_both
 from ssgovern.capabilities.rollouts import limits, wording
-from ssgovern.capabilities.rollouts.deployments.model import Deployment
+from ssgovern.capabilities.rollouts.caller_counts import CallerCounts
+from ssgovern.capabilities.rollouts.deployments import reported
+from ssgovern.capabilities.rollouts.deployments.model import WORSE, Deployment
 from ssgovern.capabilities.rollouts.judging import verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import ALL, CriticalAlarm, Rollout
 from ssgovern.capabilities.rollouts.reading import Counted, CountReader
 from ssgovern.capabilities.rollouts.states.steering import takes_part
 from ssgovern.capabilities.telemetry.alarms import LEDGER
@@ -32,7 +34,7 @@ from ssgovern.capabilities.telemetry.answers import (
 )
 from ssgovern.capabilities.telemetry.changes.listing import shared_items
 from ssgovern.capabilities.telemetry.console.addresses import records_of
-from ssgovern.capabilities.telemetry.queries import TopologyQuery
+from ssgovern.capabilities.telemetry.queries import CollectorsQuery, TopologyQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import Instance, ServiceKey
@@ -40,6 +42,9 @@ from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 from ssgovern.server.api.cluster_client import ClusterClient
 
 T = TypeVar("T")
+
+_ALARM_STALLS, _CALLER_STALLS = 1_000, -1_000
+"""These stalls are numbered apart from the steps, so that each is told."""
 
 
 class Roster:
@@ -68,6 +73,14 @@ class Roster:
 
 class Observer(Protocol):
     """What the driver needs of telemetry. Methods raise `SsGovernError`s."""
+
+    callers: CallerCounts
+
+    async def critical(self, rollout: Rollout) -> list[CriticalAlarm]:
+        """Return the open critical alarms of the service and its callers since the start."""
+
+    async def reported(self) -> list[tuple[ServiceKey, Deployment]]:
+        """Return the versions that have lately begun to report calls, in all namespaces."""
 
     async def counts(
         self, rollout: Rollout, roster: Roster, since_ms: int, until_ms: int
@@ -114,6 +127,29 @@ class TelemetryObserver:
         self._reader = CountReader(telemetry, cluster, wall_ms)
         self._telemetry = telemetry
         self._cluster = cluster
+        self.callers = CallerCounts(self._reader)
+
+    async def critical(self, rollout: Rollout) -> list[CriticalAlarm]:
+        """Return the open critical alarms of the service and its callers since the start."""
+        registry = await self._cluster.registry(LEDGER.namespace)
+        alarms = critical_since_start(rollout, await read_record(registry, LEDGER, AlarmLedger))
+        if any(each.service != rollout.service for each in alarms):
+            near = {rollout.service, *await self.callers.names(rollout)}
+            alarms = [each for each in alarms if each.service in near]
+        return alarms[-limits.ROLLOUT_ALARMS_MAX :]
+
+    async def reported(self) -> list[tuple[ServiceKey, Deployment]]:
+        """Return the versions that have lately begun to report calls, in all namespaces."""
+        started: list[tuple[ServiceKey, Deployment]] = []
+        if not any(each.is_available for each in await self._telemetry.collectors(self._cluster)):
+            return started
+        status = await in_time(
+            self._telemetry.ask(self._cluster, CollectorsQuery(since="1m"), None)
+        )
+        for namespace in sorted({name for each in status.collectors for name in each.namespaces}):
+            if graph := await in_time(self._reader.if_known(reported.versions_query(namespace))):
+                started += reported.started(namespace, graph)
+        return started
 
     async def counts(
         self, rollout: Rollout, roster: Roster, since_ms: int, until_ms: int
@@ -203,15 +239,15 @@ class TelemetryObserver:
     async def tell_worse(self, key: ServiceKey, deployment: Deployment, now_ms: int) -> None:
         """Send the receivers a deployment's verdict. Repeating this sends it once."""
         name, version = key.service, deployment.version
+        worse = name if deployment.verdict == WORSE else ", ".join(deployment.callers)
+        what = version if deployment.verdict == WORSE else f"{name} {version}"
         notice = Notice(
             id=f"deployment:{item_of(key)}:{version}:{deployment.started_ms}",
             kind="deployments",
             namespace=key.namespace,
             service=name,
             time_ms=now_ms,
-            title=Text(
-                f"{name} is worse since {version} started", f"{name} 在 {version} 启动后变差了"
-            ),
+            title=Text(f"{worse} is worse since {what} started", f"{worse} 在 {what} 启动后变差了"),
             lines=[deployment.detail],
             path=records_of("changes", key),
         )
@@ -254,10 +290,31 @@ async def in_time(call: Awaitable[T]) -> T:
 
 def stalled_step(rollout: Rollout) -> int:
     """Return the step under which a stall is recorded. Leaving the loser follows the last."""
+    if rollout.awaits_alarm:
+        return _ALARM_STALLS + rollout.holding_alarms[0].episode
+    if rollout.caller_watch and rollout.awaits_callers:
+        return _CALLER_STALLS - rollout.caller_watch.withdrawals
     if rollout.baseline and rollout.awaits_recovery:
         # Each such withdrawal is told, whatever was told about its step.
         return -sum(each.is_shared for each in rollout.events)
     return len(rollout.plan.steps) if rollout.is_decided else rollout.step
+
+
+def critical_since_start(rollout: Rollout, ledger: AlarmLedger) -> list[CriticalAlarm]:
+    """Return the namespace's open critical alarms that fired during a rollout, oldest first."""
+    # An open alarm's own time changes whenever its data pauses.
+    fired_ms = {each.episode: each.fired_ms for each in ledger.events}
+    began_ms = next(
+        (e.time_ms for e in rollout.events if e.state == "starting"), rollout.started_ms
+    )
+    return [
+        CriticalAlarm(episode=each.episode, service=each.service, name=each.name)
+        for each in sorted(ledger.alarms, key=lambda each: each.episode)
+        if (each.namespace, each.level) == (rollout.namespace, "critical")
+        and each.progress.is_open
+        and fired_ms.get(each.episode, each.since_ms) >= began_ms
+        and concerns(rollout, each)
+    ]
 
 
 def concerns(rollout: Rollout, alarm: AlarmFacts) -> bool:

@@ -45,14 +45,14 @@ class RolloutOperations:
 
     async def newest(self, key: ServiceKey) -> Rollout:
         """Return a service's newest rollout. Raises NotFoundError."""
-        return (await self._newest(key)).rollout
+        return self._shown((await self._newest(key)).rollout)
 
     async def history(self, key: ServiceKey) -> bodies.RolloutList:
         """Return the rollouts of a service."""
         if (found := await self._read(key)) is None:
             return bodies.RolloutList(rollouts=[])
         past = [e for e in await self._ledger.past(key) if e.number < found.rollout.number]
-        return bodies.RolloutList(rollouts=[found.rollout, *past])
+        return bodies.RolloutList(rollouts=[*map(self._shown, (found.rollout, *past))])
 
     async def recent(self, namespace: str, reach: Reach | None) -> bodies.RolloutList:
         """Return the newest rollout of each service that had one in the last day."""
@@ -60,7 +60,7 @@ class RolloutOperations:
         since_ms = self._service.runtime.wall_ms() - _RECENT_MS
         found = await self._ledger.changed_since(namespace, since_ms)
         return bodies.RolloutList(
-            rollouts=[e for e in found if reach is None or reach.matches(e.key)]
+            rollouts=[self._shown(e) for e in found if reach is None or reach.matches(e.key)]
         )
 
     async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
@@ -161,7 +161,7 @@ class RolloutOperations:
                 if not tries_left:
                     raise
             else:
-                return await self._started(rollout)
+                return await self._started(self._shown(rollout))
         raise AssertionError("the last try returns or raises")
 
     def _check_upgraded(self, what: str) -> None:
@@ -190,6 +190,9 @@ class RolloutOperations:
             )
         if asked.number not in (0, rollout.number) or asked.step not in (None, rollout.step):
             raise RevisionConflictError("the rollout has changed in the meantime: check its status")
+
+    def _shown(self, rollout: Rollout) -> Rollout:
+        return rollout.seen_by(partial(self._actor.allows, "read"))
 
     def _may_read(self, beside: ServiceKey, service: str) -> bool:
         return self._actor.allows("read", beside._replace(service=service))

@@ -86,7 +86,7 @@ class CountReader:
         else:
             found = await self._versions(scope, [service])
         if found is None:
-            signs = await self._if_known(SignsQuery.model_validate(scope | {"service": service}))
+            signs = await self.if_known(SignsQuery.model_validate(scope | {"service": service}))
             series = await self.series(namespace, service, since_ms, until_ms)
             return Counted(series, None if signs is None else signs.signs, None)
         return Counted(
@@ -100,7 +100,7 @@ class CountReader:
     ) -> list[CallsOverTime]:
         """Return the calls to each instance of a service, as one side or the best one saw them."""
         fields = _scope(namespace, since_ms, until_ms) | {"service": service, "side": side}
-        found = await self._if_known(CallSeriesQuery.model_validate(fields | _BY_INSTANCE))
+        found = await self.if_known(CallSeriesQuery.model_validate(fields | _BY_INSTANCE))
         if found is None:
             raise UnavailableError("a collector cannot count calls by instance: upgrade it")
         return found.series
@@ -141,11 +141,11 @@ class CountReader:
 
     async def _versions(self, scope: dict[str, Any], names: Sequence[str]) -> VersionCounts | None:
         fields = scope | _BY_INSTANCE | {"services": "\n".join(names)}
-        found = await self._if_known(VersionsQuery.model_validate(fields))
+        found = await self.if_known(VersionsQuery.model_validate(fields))
         assert found is None or isinstance(found, VersionCounts), "the query declares this type"
         return found
 
-    async def _if_known(self, query: TelemetryQuery[A]) -> A | None:
+    async def if_known(self, query: TelemetryQuery[A]) -> A | None:
         """Return None if a collector is too old, since the others' counts would be one-sided."""
         try:
             found = await self._telemetry.ask(self._cluster, query, None)

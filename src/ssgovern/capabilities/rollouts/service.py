@@ -37,6 +37,9 @@ from ssgovern.server.service.registry import RegistryService
 
 _logger = logging.getLogger("ssgovern.rollouts")
 
+_SEARCH = ServiceKey(SYSTEM_NAMESPACE, DEFAULT_GROUP, DEPLOYMENTS)
+"""The node that leads this name's shard looks for the versions that only telemetry knows."""
+
 
 class RolloutService:
     """The rollouts of one node. Use it only from the node's event loop."""
@@ -77,8 +80,10 @@ class RolloutService:
                 deployments.noticed += (each for each in started if self._leads(each[0]))
                 if judging is None or judging.done():
                     items = [e.service for e in self._ledgers(DEPLOYMENTS) if self._is_mine(e)]
-                    if items or deployments.noticed:
-                        judging = group.create_task(_judge(deployments, items), name="deployments")
+                    searches = deployments.is_search_due and self._leads(_SEARCH)
+                    if items or deployments.noticed or searches:
+                        round_ = _judge(deployments, items, searches=searches)
+                        judging = group.create_task(round_, name="deployments")
 
     async def _drive_one(self, topic: ServiceKey) -> None:
         wall_ms = self.runtime.wall_ms
@@ -126,9 +131,9 @@ class RolloutService:
         permit.write(self.audit, "", "rollout", f"{permit.verb}_rollouts")
 
 
-async def _judge(deployments: DeploymentDriver, items: list[str]) -> None:
+async def _judge(deployments: DeploymentDriver, items: list[str], *, searches: bool) -> None:
     try:
-        await deployments.run_round(items)
+        await deployments.run_round(items, searches=searches)
     except Exception:
         # Verdicts steer nothing, so they must not stop the node.
         _logger.exception("judging deployments failed")

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from urllib.parse import quote
 
 from ssgovern.bilingual import COLON, COMMA, SEMICOLON, Language, Text
+from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
     ALL,
     PROMOTED,
     Cause,
+    CriticalAlarm,
     Rollout,
     RolloutEvent,
     Wait,
@@ -60,6 +63,20 @@ _SHARED = {
         "撤回 {new} 后整个服务恢复了，重试时又再次变差",
     ),
 }
+_CALLER_HARMED = {
+    "withdrawn": Text(
+        "{detail} fails more calls than before {new}", "{detail} 的失败调用比 {new} 上线前更多"
+    ),
+    "reverting": Text(
+        "{detail} repeatedly got worse with {new}, and recovered without it",
+        "{detail} 多次随 {new} 上线而变差，又随其撤回而恢复",
+    ),
+}
+_CALLER_FIGURES = Text(
+    "{0.service}: {0.failed} of {0.calls} calls failed, against {0.usual:.1%} before",
+    "{0.service}：{0.calls} 次调用中 {0.failed} 次失败，此前为 {0.usual:.1%}",
+)
+_CALLER_ROUTE = Text(", chiefly on the route {}", "，主要在路由 {} 上")
 _UNJUDGED = {
     "no-baseline": Text(
         "there was nothing to compare with, so {new} was not judged",
@@ -164,6 +181,33 @@ _WAITS: dict[Wait, Text] = {
     ),
 }
 _LACKS = {
+    "critical": Text(
+        "a critical alarm began during the rollout: {detail}. The rollout stays at this step until "
+        "the alarm ends. To continue now, run `ss-govern rollout promote`",
+        "发布期间出现了严重告警：{detail}。告警结束之前，发布会停在这一步。"
+        "要立即继续，请执行 `ss-govern rollout promote`",
+    ),
+    "warming": Text(
+        "{new} is slow, but may be warming up, so the step waits to see whether it gets faster",
+        "{new} 较慢，但可能正在预热，这一步会继续观察它是否变快",
+    ),
+    "caller-counts": Text("waiting for the call counts of the callers", "正在等待调用方的调用统计"),
+    "caller-doubt": Text(
+        "a caller has looked worse with {new} than before, so the step waits",
+        "有调用方看起来比 {new} 上线前更差，这一步会继续等待",
+    ),
+    "caller-recovery": Text(
+        "waiting up to 5 minutes to see whether the caller recovers without {new}. To continue "
+        "without judging that caller, run `ss-govern rollout promote`",
+        "正在观察撤回 {new} 后调用方是否恢复，最多 5 分钟。"
+        "要不再评判该调用方并继续，请执行 `ss-govern rollout promote`",
+    ),
+    "caller-again": Text(
+        "callers have got worse in several tries of {new}, so it is not tried again. "
+        "Run `ss-govern rollout abort`, or accept this with `ss-govern rollout promote`",
+        "{new} 的多次尝试都伴随调用方变差，因此不再重试。"
+        "请执行 `ss-govern rollout abort`，或用 `ss-govern rollout promote` 接受这一状况",
+    ),
     "unfollowed": Text(
         "no program follows the item, so {new} is not being tried. Programs that read it only "
         "at start need a restart. To continue, run `ss-govern rollout promote`",
@@ -343,6 +387,14 @@ _WARNINGS = {
         "a collector is too old, so the versions are not compared route by route: upgrade it",
         "有采集器版本过旧，无法逐个路由比较两个版本：请升级",
     ),
+    "no-callers": Text(
+        "a collector is too old, so the effects on callers are not judged: upgrade it",
+        "有采集器版本过旧，无法评判对调用方的影响：请升级",
+    ),
+    "many-callers": Text(
+        "the service has too many callers, so only the busiest are judged",
+        "该服务的调用方太多，只评判调用最多的那些",
+    ),
     "apportioned": Text(
         "a proxy counts statuses and durations for both versions together, so 4xx, redirects "
         "and slow calls are judged only if the instances report their own calls",
@@ -438,6 +490,9 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     text = _filled(_SIGNS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
     if event.is_shared:
         text = _filled(_SHARED[event.state], rollout, language, "")
+    elif event.caller:
+        name = caller_name(event.caller.service, language)
+        text = _filled(_CALLER_HARMED[event.state], rollout, language, name)
     elif event.reader:
         text = _filled(_READER_HARMED, rollout, language, event.reader)
     elif event.new_on_route is not None and not event.new_on_route.signs and event.sign == "4xx":
@@ -451,6 +506,40 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     by = event.by
     signed = Text(f"{text} by {by}".lstrip(), f"{text}（{by}）" if text else by)
     return signed.of(language) if by else text
+
+
+def caller_name(service: str, language: Language) -> str:
+    """Name a caller. `service` is empty if the reader may not see it."""
+    named = Text(f"the caller {service}", f"调用方 {service}")
+    return (named if service else Text("a caller", "某个调用方")).of(language)
+
+
+def alarm_names(alarms: Sequence[CriticalAlarm], language: Language) -> str:
+    """List alarms as SERVICE/ALARM."""
+    hidden = Text("an alarm of a caller that you may not read", "你无权查看的调用方的告警")
+    names = (f"{e.service}/{e.name}" if e.service else hidden.of(language) for e in alarms)
+    return ", ".join(dict.fromkeys(names))
+
+
+def time_left(rollout: Rollout, now_ms: int) -> str:
+    """Say how long the present step and the whole rollout take at least; empty if unknown."""
+    plan, is_all = rollout.plan, rollout.percent == ALL
+    if rollout.is_decided and rollout.waits_for == "time":
+        return f"{_span(rollout.acknowledged_ms + 1000 * plan.grace_s - now_ms)} left"
+    if rollout.state not in ("judging", "watching") or rollout.is_on_hold or rollout.awaits_alarm:
+        return ""
+    step_s = plan.watch_s if is_all and not rollout.is_alone else plan.step_s
+    step_ms = max(0, rollout.shifted_ms + 1000 * step_s + limits.ROLLOUT_LAG_MS - now_ms)
+    later = [each for each in plan.steps[rollout.step + 1 :] if each != "confirm"]
+    later_s = sum(plan.watch_s if each == ALL else plan.step_s for each in later)
+    later_s += 0 if rollout.is_alone or plan.config else plan.grace_s
+    whole = f"at least {_span(step_ms + 1000 * later_s)} until the end"
+    return f"{_span(step_ms)} left in this step, {whole}" if step_ms else whole
+
+
+def _span(time_ms: int) -> str:
+    minutes, seconds = divmod(max(0, time_ms) // 1000, 60)
+    return f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
 
 
 def why_unjudged(rollout: Rollout) -> str:
@@ -534,6 +623,11 @@ def stall(rollout: Rollout, language: Language = "en") -> str:
         return change(rollout, rollout.verdict.model_copy(update={"is_alone": True}), language)
     if rollout.awaits_recovery:
         return change(rollout, next(e for e in reversed(rollout.events) if e.is_shared), language)
+    if rollout.awaits_alarm:
+        text = Text("{} waits at {} because of a critical alarm", "{} 因严重告警停在了 {}")
+        return text.of(language).format(name, share)
+    if rollout.awaits_callers and (harms := [each for each in rollout.events if each.caller]):
+        return change(rollout, harms[-1], language)
     if rollout.waits_for in ("counts", "calls", "doubt"):
         text = Text("{} cannot be judged at {}", "{} 在 {} 时无法评判")
         return text.of(language).format(name, share)
@@ -571,6 +665,9 @@ def waiting(rollout: Rollout, language: Language = "en") -> str:
     elif rollout.waits_for == "calls" and rollout.waits_detail.startswith(ALARM_WAIT):
         doubt, _, alarm = rollout.waits_detail.removeprefix(ALARM_WAIT).partition(" ")
         return _filled(_ALARM_WAITS[doubt], rollout, language, alarm)
+    elif rollout.awaits_alarm:
+        names = alarm_names(rollout.holding_alarms, language)
+        return _filled(_LACKS["critical"], rollout, language, names)
     elif rollout.waits_for == "calls":
         texts = _LACKS.get(rollout.waits_detail, texts)
     elif rollout.waits_for == "doubt" and rollout.waits_detail:
@@ -654,7 +751,10 @@ def grounds(rollout: Rollout, happened: RolloutEvent, language: Language = "en")
 def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: Language) -> str:
     parts = [COLON.of(language).join(filter(None, (what, _cause(rollout, happened, language))))]
     new, old = happened.new, happened.old
-    if happened.new_on_route and happened.old_on_route:
+    if (caller := happened.caller) and caller.calls:
+        route = caller.route and _CALLER_ROUTE.of(language).format(caller.route)
+        parts.append(_CALLER_FIGURES.of(language).format(caller) + route)
+    elif happened.new_on_route and happened.old_on_route:
         on_route = counts(rollout, happened.new_on_route, happened.old_on_route, language)
         parts.append(Text("On that route, {}", "该路由上，{}").of(language).format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):

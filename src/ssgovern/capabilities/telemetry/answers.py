@@ -213,6 +213,14 @@ class VersionCounts(CallSeriesList):
     routes: list[RouteCount]
 
 
+class OutcomeList(TelemetryAnswer):
+    """Numbers of calls, in no order."""
+
+    outcomes: list[tuple[int, str, str, int, int]] = Field(
+        description="time_ms, service, version, calls and failed calls"
+    )
+
+
 # --- spans and logs ------------------------------------------------------------------------
 
 

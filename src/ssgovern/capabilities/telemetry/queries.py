@@ -203,6 +203,20 @@ class VersionsQuery(CallSeriesQuery):
     by: Literal["instance"] = "instance"
 
 
+class OutcomesQuery(CallsQuery[answers.OutcomeList]):
+    """Calls and failures over time by service and version, for verdicts on releases."""
+
+    kind = "outcomes"
+    answer = answers.OutcomeList
+
+    points: int = Field(default=100, ge=1, le=100, description="roughly the most points")
+    is_versioned: bool = Field(default=False, description="only the counts that name a version")
+
+    def model_post_init(self, _context: object, /) -> None:
+        """Have the stores read their sums, which are far fewer than their histograms."""
+        self._focus = QueryFocus(is_counting=True)
+
+
 class SignsQuery(TelemetryQuery[answers.SignList]):
     """The signs of instances in the last hours, for the judge of rollouts and for alarms."""
 
@@ -470,7 +484,7 @@ QUERIES: dict[str, type[TelemetryQuery[Any]]] = {
         *(ServiceCallsQuery, TopologyQuery, CallSeriesQuery, BreakdownQuery),
         *(TracesQuery, TraceQuery, SpanNamesQuery, LogsQuery, LogSummaryQuery),
         *(StatementsQuery, CallTreeQuery, ChosenTracesQuery),
-        *(TotalsQuery, SignsQuery, VersionsQuery, RuleCountsQuery),
+        *(TotalsQuery, SignsQuery, VersionsQuery, OutcomesQuery, RuleCountsQuery),
         *(MachinesQuery, RuntimesQuery, SampleSeriesQuery, AppMetricsQuery, CollectorsQuery),
     )
 }

@@ -139,7 +139,7 @@ class ShopDemonstration(Demonstration):
         click.echo()
         print_result("With two lines, a service registers, finds the others and obeys rules:")
         click.echo("      http = ssgovern.httpx.client()")
-        click.echo('      app = ssgovern.asgi.govern(app, service="web", port=8000)')
+        click.echo('      app = ssgovern.asgi.govern(app, service="web", port=8000, version="v1")')
         print_result(f"The services' code is in {_SOURCE}.")
 
     async def _registered(self, registry: Registry) -> None:

@@ -111,6 +111,8 @@ def _add_counts(
         name, histogram = _name_of(calls, emitter, view), _histogram(calls, emitter, skew_ms, batch)
         if calls.is_incoming:
             batch.add_attempts(name, own_instance, histogram)
+            if calls.method == counts.TASK_METHOD:
+                batch.add_own_signs(emitter, "jobs", name.view, histogram)
         elif name.status_class in FAILED_CLASSES:
             batch.add_own_signs(emitter, "dependencies", name.view, histogram)
         batch.add_calls(name, histogram)

@@ -134,7 +134,9 @@ def read_calls(
     database: Database, scope: QueryScope, query: queries.CallsQuery[Any]
 ) -> tuple[ReadPlan, list[CallTally]]:
     """Return the histograms that answer a query."""
-    points = query.points if isinstance(query, queries.CallSeriesQuery) else 0
+    points = (
+        query.points if isinstance(query, queries.CallSeriesQuery | queries.OutcomesQuery) else 0
+    )
     table = "attempt" if isinstance(query, queries.EdgeQuery) and query.is_by_instance else "call"
     focus = query.focus
     with database.reading() as reader:
@@ -195,6 +197,10 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
             caller = f"if(view = 1 and (namespace, callee) in ({proxied}), '{PROXIES}', '')"
         if query.by == "instance":
             version = "version"
+    elif isinstance(query, queries.OutcomesQuery):
+        caller, group, ends = "''", "version", ("callee",)
+        if query.is_versioned:
+            names.add("version != ''")
     elif isinstance(query, queries.TopologyQuery) and query.layers:
         group, version = "lane", "version"
     focus = query.focus

@@ -13,7 +13,10 @@ import pytest
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, span, spans_of
 
 from ssgovern import Instance
+from ssgovern.capabilities.rollouts.caller_counts import CallerCounts
+from ssgovern.capabilities.rollouts.deployments import reported
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import Roster, TelemetryObserver
 from ssgovern.capabilities.rollouts.reading import CountReader
@@ -202,3 +205,51 @@ def test_thirty_rollouts_share_one_query_in_each_interval(stores: Stores) -> Non
 
     reader = CountReader(SimpleNamespace(ask=ask), None, lambda: now_ms)  # type: ignore[arg-type]
     asyncio.run(three_intervals())
+
+
+def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
+    """A callee and an ignored caller are left out, and so are all if a collector is too old."""
+    asked, names = [], [f"caller-{n}" for n in range(201)]
+
+    async def if_known(query: Any) -> Any:
+        asked.append(query)
+        question = query.question(NOW_MS, None).model_dump_json().encode()
+        return stores.ask(parse_question(question)[0]) if len(asked) < 4 else None
+
+    own = [on("GET /", n, "a", status, is_incoming=True) for n, status in ((27, 2), (3, 5))]
+    for name in names:
+        stores.send("report", report(name, calls=[*own, on("GET /", 1, "v1")]))
+    stores.send("report", report("orders", calls=[calls("stock", [0.01] * 30, AT_MS)]))
+    plan = RolloutPlan(to="v2", ignore_callers=names[:1])
+    key = {"namespace": "default", "group": "default", "service": "orders"}
+    rollout = Rollout(**key, number=1, plan=plan, started_ms=0, since_ms=0, state="judging")
+    reader, before = (
+        CallerCounts(SimpleNamespace(if_known=if_known)),
+        [Interval(AT_MS, Calls(), Calls())],
+    )
+    watch = asyncio.run(reader.watch(rollout, before))
+    assert {k: (e.usual, e.version) for k, e in watch.callers.items()} == dict.fromkeys(
+        names[1:], (0.1, "a")
+    )
+    assert (len(asked), rollout.cautions) == (2, {})
+    assert not asyncio.run(reader.watch(rollout, before)).callers
+    assert "no-callers" in rollout.cautions
+
+
+def test_a_version_that_only_spans_name_is_a_deployment(stores: Stores) -> None:
+    """The SDK's counts of the same calls have no version, and a first version follows none."""
+    stores.send("report", report("orders", calls=[on("GET /", 50, "", is_incoming=True)]))
+    for service, version, at_ms in (
+        ("orders", "v1", AT_MS - 60_000),
+        ("orders", "v2", AT_MS),
+        ("cart", "v1", AT_MS),
+    ):
+        served = span(SERVER, {"http.route": "/"}, at_ms=at_ms)
+        stores.send("traces", spans_of(service, served, resource={"service.version": version}))
+    [(key, new)] = reported.started("default", stores.ask(reported.versions_query("default")))
+    assert (key.service, new.version, new.old_versions, new.started_ms) == (
+        "orders",
+        "v2",
+        ["v1"],
+        AT_MS,
+    )

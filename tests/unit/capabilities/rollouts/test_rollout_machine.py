@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,16 +15,21 @@ import pytest
 from ssgovern import Instance
 from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import observing, wording
-from ssgovern.capabilities.rollouts.judging import baseline, verdicts
+from ssgovern.capabilities.rollouts.judging import baseline, callers, verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutWarning
+from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout, RolloutPlan, RolloutWarning
 from ssgovern.capabilities.rollouts.starting import completed
-from ssgovern.capabilities.rollouts.states import machine, steering
+from ssgovern.capabilities.rollouts.states import caller_blame, machine, steering
 from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
-from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts
+from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmFacts,
+    AlarmLedger,
+    AlarmProgress,
+    TrackedAlarm,
+)
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.sdk.rules.language.matching import compile_labels, labels_of
 from ssgovern.sdk.rules.language.model import RouteRule
@@ -200,14 +206,12 @@ def test_a_slow_spell_before_the_first_share_does_not_excuse_a_slow_version() ->
     assert run.causes() == ["slow"]
 
 
-@pytest.mark.parametrize(("took_ms", "while_cold"), [(10.0, []), (150.0, ["slow"])])
-def test_a_version_may_be_a_little_slow_until_calls_have_warmed_it(
-    took_ms: float, while_cold: list[str]
-) -> None:
+@pytest.mark.parametrize("took_ms", [10.0, 150.0])
+def test_a_version_may_be_slow_until_calls_have_warmed_it(took_ms: float) -> None:
     """At a small share, a JVM takes minutes to get the calls after which it compiles its code."""
     run, old = Run(steps=[5, "confirm"]), Calls(200, 0, {2.5: 200})
     run.wait(120, Calls(10, 0, {took_ms: 10}), old)
-    assert run.causes() == while_cold
+    assert run.causes() == []
     run.wait(1_200, Calls(10, 0, {took_ms: 10}), old)
     assert run.causes()[0] == "slow"
 
@@ -654,7 +658,7 @@ def test_doubtful_steps_are_refused(text: str) -> None:
 @pytest.mark.slow
 def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
     command = [sys.executable, "-m", "benchmarks.rollout_judge", "--json", "--jobs", "1"]
-    command += ["--only", "^(?!.*(1 old|fails 1 |fails 20|slow|route|only))"]
+    command += ["--only", "^(?!.*(1 old|fails 1 |fails 20|slow|route|only|cache|200 callers))"]
     done = subprocess.run(
         [*command, "--rates", "10", "--runs", "30", "--ours"],
         cwd=Path(__file__).parents[4],
@@ -665,6 +669,10 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
     assert [each["rolled_back"] for each in found.values()][:8] == [0] * 8
     assert [each["stalled"] for each in found.values()][:8] == [0] * 8
     assert found["makes both fail 40 %"]["rolled_back"] >= 0.99
+    for trouble in ("calm", "noisy", "deploying", "with outages"):
+        good = found[f"3 callers, {trouble}"]
+        assert (good["rolled_back"], good["stalled"]) == (0, 0)
+        assert found[f"breaks 1 of 3 callers, {trouble}"]["stopped_early"] >= 0.9
     assert found["fails 5 %"]["rolled_back"] >= 0.99
     assert found["fails every call"]["p95_s"] <= 45
     assert max(each["p95_s"] for name, each in found.items() if "always" in name) <= 60
@@ -685,3 +693,141 @@ def test_an_item_is_not_promoted_without_followers_or_past_a_harmed_reader() -> 
     assert run.wait(2_000) == ("watching", 100)
     assert run.wait(300, readers={"cart": Baseline(harm="failing")}) == ("rolled-back", 0)
     assert "cart also reads the item" in wording.outcome(run.rollout)
+
+
+# --- callers, their alarms, and warming up -------------------------------------------------
+
+
+def beside(run: Run, seconds: int, billing: Callable[[float], dict[str, Calls]]) -> Any:
+    """Let time pass, while the caller's calls follow from the new version's percentage."""
+    rollout = run.rollout
+    before = [callers.CallerInterval(0, {"billing": {"a": WELL}})]
+    rollout.caller_watch = rollout.caller_watch or callers.frozen(before)
+    for _ in range(seconds // 10):
+        counts = [callers.CallerInterval(run.now_ms, {"billing": billing(rollout.percent)})]
+        run.wait(10, callers=counts if caller_blame.counted_through_ms(rollout) else [])
+    return rollout.state, rollout.percent
+
+
+def broken(percent: float) -> dict[str, Calls]:
+    return {"a": Calls(500, int(5 * percent / 3))}
+
+
+def test_a_version_that_breaks_its_caller_is_rolled_back_and_names_it_by_rights() -> None:
+    run = Run()
+    assert beside(run, 800, broken) == ("rolled-back", 0)
+    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 25, 25]
+    run.rollout.critical = [CriticalAlarm(episode=1, service="billing", name="billing-errors")]
+    hidden = run.rollout.seen_by(lambda _: False)
+    assert "billing" not in hidden.model_dump_json()
+    assert "a caller repeatedly got worse" in wording.outcome(hidden)
+    for language in LANGUAGES:
+        assert "billing" in wording.outcome(run.rollout.seen_by(lambda _: True), language)
+
+
+def test_a_caller_that_stays_down_delays_a_release_only_once() -> None:
+    run = Run()
+    assert beside(run, 2_000, lambda _: {"a": FAILING}) == ("done", 100)
+    assert (run.causes(), run.rollout.strikes) == (["failing"], 0)
+    assert "the caller billing got worse" in " ".join(verdicts.notes(run.rollout))
+
+
+def test_a_callers_own_canary_is_not_blamed_even_if_it_moves_in_step() -> None:
+    run = Run()
+    ended = beside(run, 1_500, lambda percent: {"a": WELL, "b": FAILING if percent else Calls()})
+    assert (ended, run.causes()) == (("done", 100), [])
+
+
+def test_a_hotfix_is_not_blamed_for_the_failures_that_it_has_not_ended_yet() -> None:
+    run, history = Run(), [WELL] * 50 + [FAILING] * 10
+    run.rollout.caller_watch = callers.frozen(
+        [callers.CallerInterval(0, {"billing": {"a": e}}) for e in history]
+    )
+    ended = beside(run, 1_500, lambda percent: {"a": Calls(500, int(400 - 4 * percent))})
+    assert (ended, run.causes()) == (("done", 100), [])
+
+
+def test_the_owner_can_go_on_without_a_caller() -> None:
+    run = Run(steps=[50])
+    assert beside(run, 60, broken) == ("withdrawn", 0)
+    run.obey("promote")
+    assert beside(run, 1_500, broken) == ("done", 100)
+
+
+def test_no_step_passes_without_the_callers_counts() -> None:
+    run = Run()
+    beside(run, 40, broken)
+    assert run.wait(1_000) == ("judging", 5)
+    assert machine.is_stalled(run.rollout, run.now_ms)
+
+
+def test_each_critical_alarm_holds_a_step_until_it_ends_or_is_accepted() -> None:
+    run, told = Run(), set()
+    for episode, percent in ((1, 5), (2, 25)):
+        run.wait(50)
+        run.rollout.critical.append(
+            CriticalAlarm(episode=episode, service="billing", name="errors")
+        )
+        assert run.wait(1_000) == ("judging", percent)
+        assert "billing/errors" in wording.waiting(run.rollout)
+        assert machine.is_stalled(run.rollout, run.now_ms)
+        told.add(observing.stalled_step(run.rollout))
+        if episode == 1:
+            run.obey("promote")
+    run.rollout.critical.pop()
+    assert (run.wait(1_500), len(told)) == (("done", 100), 2)
+    assert "billing/errors" in " ".join(verdicts.notes(run.rollout))
+
+
+def test_a_critical_alarm_does_not_delay_a_rollback() -> None:
+    run = Run()
+    run.wait(50)
+    run.rollout.critical = [CriticalAlarm(episode=1, service="orders", name="errors")]
+    assert run.wait(400, FAILING) == ("rolled-back", 0)
+
+
+def test_only_critical_alarms_that_fired_during_a_rollout_count() -> None:
+    run = Run()
+    usual = {
+        "namespace": "orders",
+        "service": "orders",
+        "level": "critical",
+        "since_ms": run.now_ms,
+        "progress": AlarmProgress(is_open=True),
+    }
+    kinds = {
+        "new": {},
+        "older": {"since_ms": 1},
+        "mild": {"level": "warning"},
+        "far": {"namespace": "x"},
+        "pending": {"progress": AlarmProgress()},
+    }
+    ledger = AlarmLedger(alarms=[TrackedAlarm(name=name, **usual | e) for name, e in kinds.items()])
+    assert [each.name for each in observing.critical_since_start(run.rollout, ledger)] == ["new"]
+
+
+@pytest.mark.parametrize(
+    ("kept", "state", "widest"), [(0.997, "done", 100), (1, "rolled-back", 25)]
+)
+def test_a_cache_may_fill_but_a_slow_version_gets_only_one_more_step(
+    kept: float, state: str, widest: int
+) -> None:
+    run, missing = Run(), 1.0
+    for _ in range(400):
+        calls = int(run.rollout.percent)
+        missing *= kept**calls
+        slow = round(calls * missing)
+        run.wait(
+            10,
+            Calls(calls, 0, {20.0: calls - slow, 200.0: slow}),
+            Calls(100 - calls, 0, {20.0: 100 - calls}),
+        )
+    assert (run.rollout.state, max(e.percent for e in run.rollout.events)) == (state, widest)
+    assert run.rollout.strikes == (0 if state == "done" else 2)
+
+
+def test_the_time_left_counts_the_later_steps() -> None:
+    run = Run()
+    run.wait(60)
+    left = "1 min 30 s left in this step, at least 17 min 0 s until the end"
+    assert wording.time_left(run.rollout, run.now_ms) == left

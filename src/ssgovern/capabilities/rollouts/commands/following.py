@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import sys
+import time
 from collections.abc import Mapping
 from datetime import datetime
 
@@ -222,11 +223,13 @@ async def _until_over(client: RolloutClient, rollout: Rollout, scaler: _Scaler) 
         if rollout.is_worker and not was_worker:
             note(f"warning: {wording.warning(rollout, 'worker')}", "warn")
         was_worker = rollout.is_worker
-        waiting = f"{rollout.state} {rollout.waits_for} {rollout.problem}"
+        waiting = f"{rollout.state} {rollout.waits_for} {rollout.waits_detail} {rollout.problem}"
         if not rollout.is_over and (waiting != said or loop.time() - said_s > _PROGRESS_S):
             said, said_s = waiting, loop.time()
             if text := wording.waiting(rollout):
-                note(f"{'':17}{text}", "dim")
+                if left := wording.time_left(rollout, time.time_ns() // 1_000_000):
+                    text += f" ({left})"
+                note(f"{'':17}{text}", "warn" if rollout.awaits_alarm else "dim")
         if failure := await scaler.scale(rollout):
             if rollout.is_decided:
                 raise click.ClickException(f"{failure}; {wording.outcome(rollout)}")

@@ -167,6 +167,14 @@ async def _report(
     help="Do not roll back for this difference, because the release intends it. Can be repeated.",
 )
 @click.option(
+    "--ignore-caller",
+    "ignore_callers",
+    multiple=True,
+    metavar="SERVICE",
+    help="Do not judge by this caller's failures or wait for its alarms; '*' means all callers. "
+    "Can be repeated.",
+)
+@click.option(
     "--instances",
     type=click.IntRange(min=1),
     help="How many new instances are needed to serve all calls. Each step waits for its percentage "

@@ -55,6 +55,13 @@ _FIELDS = ("to", "config", "steps", "sticky", "fail_on", "ignore", "by", "step_s
 def add(site: Site) -> None:
     """Add the pages to a console."""
     site.service_panels["rollout"] = ServicePanel(partial(_panel, site))
+    site.service_panels |= {
+        "verdict": ServicePanel(partial(deployments.verdict_panel, site)),
+        "worker": ServicePanel(
+            partial(deployments.worker_panel, site), replaces=("facts", "empty")
+        ),
+        "no-verdict": ServicePanel(partial(deployments.gap_panel, site), "instances"),
+    }
     site.overview_parts["rollouts-running"] = partial(_running, site)
     site.overview_parts["deployments-worse"] = partial(deployments.overview_part, site)
     site.item_rollout = ItemRollout(AWAITING_ROLLOUT, partial(_start_of_item, site))
@@ -81,13 +88,15 @@ async def _newest(
     found = await call.queries.briefly(("newest rollouts", namespace, within_ms), ask)
     if isinstance(found, SsGovernError):
         return found
-    return [each for each in found if reach is None or reach.matches(each.key)]
+    may_read = partial(site.allows, call, "read")
+    return [each.seen_by(may_read) for each in found if reach is None or reach.matches(each.key)]
 
 
 def _needs_person(rollout: Rollout) -> bool:
     if rollout.is_over:
         return False
     is_stopped = rollout.state in ("proposed", "held", "withdrawn") or rollout.is_on_hold
+    is_stopped |= rollout.awaits_alarm
     return is_stopped or bool(rollout.problem) or rollout.waits_for in _FOR_PERSON
 
 
@@ -132,7 +141,9 @@ async def _of_service(
 ) -> Rollout | SsGovernError | None:
     ledger = RolloutLedger(site.backend.cluster_client)
     found = await call.queries.fetch(("rollout", key), partial(ledger.read, item_of(key)))
-    return found if found is None or isinstance(found, SsGovernError) else found.rollout
+    if found is None or isinstance(found, SsGovernError):
+        return found
+    return found.rollout.seen_by(partial(site.allows, call, "read"))
 
 
 async def _steered(site: Site, call: ConsoleCall, key: ServiceKey) -> Steered:
@@ -165,7 +176,7 @@ async def _history(site: Site, call: ConsoleCall) -> View:
     key, operations = key_of(call), operations_for(site, call.scope)
     if site.access is not None:
         site.access.check(call.who, "read", *key)
-    found = await call.queries.fetch(("rollouts", key), partial(operations.history, key))
+    found = await call.queries.fetch(_history_key(call, key), partial(operations.history, key))
     drawn = Markup()
     if isinstance(found, SsGovernError):
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
@@ -179,8 +190,14 @@ async def _history(site: Site, call: ConsoleCall) -> View:
     return View({id_: wrapped(id_, each) for id_, each in pieces.items()})
 
 
+def _history_key(call: ConsoleCall, key: ServiceKey) -> tuple[object, ...]:
+    """Users do not share a cached history, because it names the callers that they may read."""
+    return "rollouts", key, call.who and call.who.credential
+
+
 async def _charts(site: Site, call: ConsoleCall, rollout: Rollout) -> Markup:
-    ask = partial(charts.charts_of, site, rollout, call.renderer.language)
+    # All users share the charts, so their marks name no caller.
+    ask = partial(charts.charts_of, site, rollout.seen_by(lambda _: False), call.renderer.language)
     drawn = await call.queries.briefly(("rollout charts", rollout.key, call.renderer.language), ask)
     if isinstance(drawn, SsGovernError):
         return call.renderer.piece("rollout_fault", call.renderer.fault(drawn))
@@ -256,8 +273,8 @@ async def _admit(site: Site, call: ConsoleCall) -> Response:
 
 
 def _told(call: ConsoleCall, rollout: Rollout) -> Response:
-    for kind in ("rollout", "rollouts"):
-        call.queries.forget((kind, rollout.key))
+    call.queries.forget(("rollout", rollout.key))
+    call.queries.forget(_history_key(call, rollout.key))
     call.queries.forget(("newest rollouts", "", 0))
     note_changed(call.scope, [(wording.title(rollout), "", rollout.state)])
     language = call.renderer.language

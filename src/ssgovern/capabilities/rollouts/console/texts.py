@@ -102,6 +102,23 @@ TEXTS = {
         "{service} has been worse since version {new} started",
         "{service} 在版本 {new} 启动后变差了",
     ),
+    "rollouts_verdict": Text(
+        "Verdict on the running version {new}", "运行中的版本 {new} 的评判结论"
+    ),
+    "rollouts_worse_callers": Text("Callers that got worse: {names}", "变差的调用方：{names}"),
+    "rollouts_worker": Text("Worker", "后台任务服务"),
+    "rollouts_worker_text": Text(
+        "This service runs tasks from a queue, and does not register. Its tasks count as calls.",
+        "该服务从队列领取任务，不注册实例。它的任务按调用统计。",
+    ),
+    "rollouts_no_verdict": Text(
+        "A deployment of this service gets no verdict, because {why}. To change that, {remedy}",
+        "该服务的部署得不到评判结论，因为{why}。请{remedy}",
+    ),
+    "rollouts_no_collector": Text(
+        "Deployments get no verdict, because no telemetry collector runs.",
+        "没有遥测采集器在运行，因此部署得不到评判结论。",
+    ),
     "rollouts_of_config": Text("Configuration", "配置"),
     "rollouts_config": Text("Configuration item", "配置项"),
     "rollouts_config_help": Text(

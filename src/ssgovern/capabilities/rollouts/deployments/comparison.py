@@ -12,7 +12,9 @@ from ssgovern.bilingual import in_both
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments import model
 from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned
@@ -39,42 +41,51 @@ class DeploymentComparison:
             state="preparing",
             is_alone=True,
         )
-        self._before: list[Interval] = []
+        self.before: list[Interval] = []
 
-    def add(self, intervals: Sequence[Interval], instances: int) -> None:
+    def add(
+        self, intervals: Sequence[Interval], instances: int, callers: Sequence[CallerInterval] = ()
+    ) -> None:
         """Add complete intervals. `instances` counts those of the new version."""
-        for each in intervals:
+        for each in map(_by_routes, intervals) if self.deployment.is_reported else intervals:
             self.through_ms = each.start_ms + limits.ROLLOUT_INTERVAL_MS
             if self.through_ms <= self.deployment.started_ms:
                 self._add_before(each)
             elif self.deployment.verdict == model.JUDGING:
-                self._add_after(each, max(instances, 1))
+                alike = [e for e in callers if e.start_ms == each.start_ms]
+                self._add_after(each, max(instances, 1), alike)
 
     def give_up(self, reason: str) -> None:
         """End without a comparison."""
         self.deployment.verdict, self.deployment.detail = model.NOT_JUDGED, model.REASONS[reason]
 
     def _add_before(self, interval: Interval) -> None:
-        self._before.append(interval)
+        self.before.append(interval)
         if self.through_ms == aligned(self.deployment.started_ms):
-            self._before = baseline.before_change(self._before, is_all=True) or []
-            if not self._before:
+            self.before = baseline.before_change(self.before, is_all=True) or []
+            if not self.before:
                 self.give_up("no-baseline")
 
-    def _add_after(self, interval: Interval, instances: int) -> None:
+    def _add_after(
+        self, interval: Interval, instances: int, callers: Sequence[CallerInterval]
+    ) -> None:
         rollout, start_ms = self.rollout, interval.start_ms
         is_due = start_ms >= rollout.since_ms + _SECOND_LOOK_MS
         has_calls = interval.new.total or interval.new.count("waiting")
         if rollout.state == "preparing" and (is_due if rollout.strikes else has_calls):
-            machine.advance(rollout, Seen(start_ms, instances, 0, before=self._before))
+            machine.advance(rollout, Seen(start_ms, instances, 0, before=self.before))
         if rollout.state == "watching":
             complete_ms = self.through_ms + limits.ROLLOUT_LAG_MS
-            machine.advance(rollout, Seen(complete_ms, instances, 0, counts=[interval]))
+            machine.advance(
+                rollout, Seen(complete_ms, instances, 0, counts=[interval], callers=callers)
+            )
         if rollout.is_decided or start_ms >= rollout.started_ms + limits.DEPLOYMENT_JUDGED_MS:
             self._conclude()
 
     def _conclude(self) -> None:
         rollout, deployment = self.rollout, self.deployment
+        if rollout.caller_watch:
+            deployment.callers = rollout.caller_watch.worse[: limits.DEPLOYMENTS_KEPT_MAX]
         strike = next((each for each in reversed(rollout.events) if each.sign), None)
         # Without calls after a strike, the team has taken the version back, or callers avoid it.
         if strike and (rollout.state == "reverting" or not rollout.tally.new.calls):
@@ -85,3 +96,17 @@ class DeploymentComparison:
             self.give_up("few-calls")
             return
         deployment.detail = in_both(lambda language: wording.grounds(rollout, event, language))
+
+
+def _by_routes(interval: Interval) -> Interval:
+    """Add up the routes where the totals are the callers', which know only registered versions."""
+
+    def total(own: Calls, routes: list[Calls]) -> Calls:
+        summed = CallSum.of(*routes)
+        return own if own.total >= summed.calls else summed.as_calls()._replace(signs=own.signs)
+
+    routes = (interval.routes or {}).values()
+    return interval._replace(
+        new=total(interval.new, [each.new for each in routes]),
+        old=total(interval.old, [each.old for each in routes]),
+    )

@@ -16,12 +16,14 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments import model
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.ledger import DeploymentLedger
+from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.observing import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.starting import instances_of
 from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.instance import version_of
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _logger = logging.getLogger("ssgovern.rollouts")
@@ -46,19 +48,49 @@ class DeploymentDriver:
         self._due_ms: dict[str, int] = {}
         self._comparisons: dict[str, dict[tuple[str, int], DeploymentComparison]] = {}
         self._problem = ""
+        self._search_ms = wall_ms() + _TURN_MS
+        self._reported: set[tuple[ServiceKey, str]] = set()
 
-    async def run_round(self, items: Iterable[str]) -> None:
+    @property
+    def is_search_due(self) -> bool:
+        """Whether it is time to look for the versions that only telemetry knows."""
+        return self._search_ms <= self._wall_ms()
+
+    async def run_round(self, items: Iterable[str], *, searches: bool) -> None:
         """Record what was noticed, and read the new counts for the items that are due."""
         self._due_ms = {each: self._due_ms.get(each, 0) for each in items}
         self._comparisons = {each: self._comparisons.get(each, {}) for each in self._due_ms}
         due = [item for item, due_ms in self._due_ms.items() if due_ms <= self._wall_ms()]
-        for step in (partial(self._record), *(partial(self._judge, each) for each in due)):
+        steps = [partial(self._record), *(partial(self._judge, each) for each in due)]
+        if searches:
+            steps.insert(0, partial(self._search))
+        for step in steps:
             try:
                 await step()
             except SsGovernError as error:
                 if error.message != self._problem:
                     _logger.info("a deployment's verdict is delayed: %s", error.message)
                 self._problem = error.message
+
+    async def _search(self) -> None:
+        self._search_ms = self._wall_ms() + _TURN_MS
+        started = await self._observer.reported()
+        for key, deployment in started:
+            if (key, deployment.version) not in self._reported and not await self._has_versions(
+                key
+            ):
+                self.noticed.append((key, deployment))
+        self._reported = {(key, deployment.version) for key, deployment in started}
+
+    async def _has_versions(self, key: ServiceKey) -> bool:
+        """Whether the registry knows the service's versions, in whichever group."""
+        registry = await self._cluster.registry(key.namespace)
+        for each in await registry.services(key.service):
+            if each.service == key.service and any(
+                map(version_of, await registry.get(key.service, group=each.key.group))
+            ):
+                return True
+        return False
 
     async def _record(self) -> None:
         while self.noticed:
@@ -85,7 +117,7 @@ class DeploymentDriver:
                 deployment.verdict = model.BY_ROLLOUT
             else:
                 await self._compare(key, comparison)
-            if deployment.verdict == model.WORSE:
+            if deployment.verdict == model.WORSE or deployment.callers:
                 await in_time(self._observer.tell_worse(key, deployment, self._wall_ms()))
             if deployment.verdict != model.JUDGING:
                 await self._ledger.store(key, deployment)
@@ -98,17 +130,32 @@ class DeploymentDriver:
         while deployment.verdict == model.JUDGING and comparison.through_ms < complete_ms:
             await self._record()
             since_ms, began_s = comparison.through_ms, asyncio.get_running_loop().time()
-            times = since_ms, min(complete_ms, since_ms + limits.ROLLOUT_READ_MS)
+            # The callers' baselines need the service's own, so no read spans the start.
+            start_ms = aligned(deployment.started_ms)
+            end_ms = start_ms if since_ms < start_ms else complete_ms
+            times = since_ms, min(end_ms, complete_ms, since_ms + limits.ROLLOUT_READ_MS)
             try:
                 counts = await in_time(self._observer.counts(comparison.rollout, roster, *times))
+                callers = await in_time(self._callers(comparison, *times))
             except SsGovernError:
                 if now_ms < deployment.started_ms + limits.DEPLOYMENT_JUDGED_MS:
                     await self._rest(began_s)
                     raise
                 comparison.give_up("no-counts")
             else:
-                comparison.add(counts, sum(e.version == deployment.version for e in instances))
+                running = sum(each.version == deployment.version for each in instances)
+                comparison.add(counts, running, callers)
             await self._rest(began_s)
+
+    async def _callers(
+        self, comparison: DeploymentComparison, since_ms: int, until_ms: int
+    ) -> list[CallerInterval]:
+        rollout, reader = comparison.rollout, self._observer.callers
+        if until_ms <= rollout.started_ms:
+            return []
+        if rollout.caller_watch is None:
+            rollout.caller_watch = await reader.watch(rollout, comparison.before)
+        return await reader.counts(rollout, rollout.caller_watch.callers, since_ms, until_ms)
 
     async def _rest(self, began_s: float) -> None:
         await asyncio.sleep(_REST * (asyncio.get_running_loop().time() - began_s))

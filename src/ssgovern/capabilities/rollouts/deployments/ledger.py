@@ -22,7 +22,9 @@ class DeploymentLedger(RecordItems):
         item = item_of(key, DEPLOYMENTS)
         version, stored = await self._read(Deployments, item)
         earlier = stored.deployments if stored else []
-        if deployment.verdict == JUDGING and any(_repeats(deployment, e) for e in earlier[-1:]):
+        # Telemetry reports a start for minutes, and other versions may follow meanwhile.
+        rivals = earlier if deployment.is_reported else earlier[-1:]
+        if deployment.verdict == JUDGING and any(_repeats(deployment, e) for e in rivals):
             return
         by_start = {(each.started_ms, each.version): each for each in (*earlier, deployment)}
         kept = [by_start[each] for each in sorted(by_start)][-limits.DEPLOYMENTS_KEPT_MAX :]

@@ -21,8 +21,26 @@ REASONS = {
     "no-baseline": Text("the service had hardly any calls before", "该服务此前几乎没有调用"),
     "few-calls": Text("too few calls came for a decision", "调用太少，不足以判定"),
     "no-counts": Text("call counts were unavailable", "读不到调用统计"),
-    "no-change": Text("the registry saw no change of version", "注册中心没有看到版本变化"),
+    "no-change": Text("no change of version was seen", "没有看到版本变化"),
 }
+CALLER_WORSE = Text("a caller got worse at the same time", "有调用方同时变差了")
+NO_VERSION = (
+    Text("calls are counted without a version", "调用统计中没有版本"),
+    Text(
+        "pass `version` to `govern`, register the metadata `version`, or set OpenTelemetry's "
+        "`service.version`.",
+        "给 `govern` 传入 `version`、注册元数据 `version`，"
+        "或设置 OpenTelemetry 的 `service.version`。",
+    ),
+)
+"""A reason why a service's next deployment would get no verdict, and its remedy."""
+NO_CALLS = (
+    Text("no calls were counted in the last hour", "最近一小时没有统计到调用"),
+    Text(
+        "let the SDK, the gateway or OpenTelemetry count the calls.",
+        "让 SDK、网关或 OpenTelemetry 统计调用。",
+    ),
+)
 
 
 class Deployment(Record):
@@ -32,13 +50,21 @@ class Deployment(Record):
     started_ms: int
     old_versions: list[str] = Field(default=[])
     old_instances: int = 1
+    is_reported: bool = False
+    """Whether only telemetry knows the version."""
+    callers: list[str] = Field(default=[])
+    """The direct callers that got worse at the same time."""
     verdict: str = JUDGING
     detail: tuple[str, str] = ("", "")
     """The reason or the figures, in English and Chinese."""
 
     def sentence(self, language: Language = "en") -> str:
         """Word the verdict."""
-        parts = _VERDICTS[self.verdict].of(language), Text(*self.detail).of(language)
+        verdict = _VERDICTS[self.verdict].of(language)
+        if self.callers:
+            link = Text(", and ", "，且") if self.verdict == WORSE else Text(", but ", "，但")
+            verdict += link.of(language) + CALLER_WORSE.of(language)
+        parts = verdict, Text(*self.detail).of(language)
         return COLON.of(language).join(filter(None, parts))
 
 

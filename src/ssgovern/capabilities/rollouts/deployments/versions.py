@@ -24,7 +24,7 @@ _RESTART_MS = 60_000
 """A version that returns within this time has only restarted."""
 _DECODED_MAX = 500
 """The instances that one look decodes. The others wait for the next."""
-_INTERFACES = ("providers:", "consumers:")
+INTERFACES = ("providers:", "consumers:")
 """Dubbo's interfaces, whose `version` is not that of a release."""
 
 
@@ -62,7 +62,7 @@ class RunningVersions:
                 continue
             known = self._known.setdefault(shard, {})
             for key, service in state.services.items():
-                if key.namespace == SYSTEM_NAMESPACE or key.service.startswith(_INTERFACES):
+                if key.namespace == SYSTEM_NAMESPACE or key.service.startswith(INTERFACES):
                     continue
                 its = known.get(key) or known.setdefault(key, _Known())
                 if its.revision != service.revision:

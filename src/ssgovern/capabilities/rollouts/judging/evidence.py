@@ -5,8 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline, judge, routes
-from ssgovern.capabilities.rollouts.judging.intervals import Circumstances, Interval, Strike
+from ssgovern.capabilities.rollouts.judging import baseline, judge, routes, warming
+from ssgovern.capabilities.rollouts.judging.intervals import (
+    WARM_UP_CALLS,
+    Circumstances,
+    Interval,
+    Strike,
+)
 from ssgovern.capabilities.rollouts.judging.signs import SignName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, Tally
 from ssgovern.capabilities.rollouts.model import (
@@ -35,7 +40,7 @@ _NO_CALLS_MS = 3 * limits.ROLLOUT_INTERVAL_MS
 """A service counts as a worker if it has received no call for this long since the start."""
 _FIRST_CALLS = 50
 """A version's first calls load code and fill caches. A small share takes minutes to bring them."""
-_PROMPT_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+PROMPT_MS = 3 * limits.ROLLOUT_INTERVAL_MS
 """A recovery that begins later after a withdrawal says nothing about the new version."""
 _WITHDRAWALS_MAX = 3
 """After so many for harm to both versions, a person decides whether users meet it again."""
@@ -77,14 +82,24 @@ def lacks(rollout: Rollout, doubtful: tuple[str, str] | None) -> tuple[Wait, str
         return "calls", ALARM_WAIT + " ".join(doubtful)
     if rollout.baseline and not rollout.is_alone and baseline.is_in_doubt(rollout.baseline):
         return "calls", "both"
-    if route := routes.in_doubt(tally, plan.calls):
+    return _doubt(rollout, may_widen=may_widen, is_quiet=is_quiet)
+
+
+def _doubt(rollout: Rollout, *, may_widen: bool, is_quiet: bool) -> tuple[Wait, str] | None:
+    """Return what speaks against the new version in a step that has had its time and its calls."""
+    plan, tally, given = rollout.plan, rollout.tally, _circumstances(rollout)
+    # A small share keeps a cache cold, so a version that may be warming up gets one wider step.
+    may_warm = may_widen and tally.warming_share == given.share and not given.was_slow
+    if route := routes.in_doubt(tally, plan.calls, ["slow"] if tally.warming_share else []):
         return "doubt", tally.routes[route].name
-    given = _circumstances(rollout)
+    is_slow = routes.in_doubt(tally, plan.calls) or not judge.is_calm(tally, plan.calls)
+    if tally.warming_share and is_slow and not may_warm:
+        return ("calls", "warming") if judge.is_calm(tally, plan.calls, ["slow"]) else ("doubt", "")
     is_suspect = judge.looks_worse(tally, given, rollout.step_from_calls + plan.calls)
     # Afterwards the baseline has the new version's own calls, and would excuse them.
     is_suspect |= not may_widen and judge.may_be_slow(tally, given, plan.calls)
     # The score of a cold start falls only with calls, of which the next step brings more.
-    is_calm = judge.is_calm(tally, plan.calls, ["slow"] if is_quiet else [])
+    is_calm = judge.is_calm(tally, plan.calls, ["slow"] if is_quiet or may_warm else [])
     return ("doubt", "") if is_suspect or not is_calm else None
 
 
@@ -198,6 +213,9 @@ def _circumstances(rollout: Rollout) -> Circumstances:
         is_worker=rollout.is_worker,
         patience_ms=1000 * plan.grace_s if has_slow_callers else 0,
         was_side_by_side=has_steps and not rollout.is_alone,
+        step_ms=None if rollout.is_alone else rollout.tally.through_ms - rollout.shifted_ms,
+        trend_calls=min(WARM_UP_CALLS, 2 * plan.calls),
+        was_slow=any(each.sign == "slow" for each in rollout.events),
     )
 
 
@@ -227,6 +245,9 @@ def has_harmed_both(rollout: Rollout, seen: Seen) -> bool:
         return False
     for interval in _complete(seen, whole.through_ms):
         excused = _excused(rollout, rollout.tally, interval.start_ms + limits.ROLLOUT_INTERVAL_MS)
+        is_warming = rollout.percent == ALL and rollout.tally.warming_share
+        if is_warming and warming.excuses(rollout.tally, warming.TOTALS, _circumstances(rollout)):
+            excused.append("slow")
         baseline.add(whole, interval, [*rollout.plan.ignore, *excused])
         if whole.harm:
             break
@@ -288,11 +309,11 @@ def await_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> None:
     withdrawn_ms = next(e.time_ms for e in reversed(rollout.events) if e.is_shared)
     for interval in _complete(seen, whole.through_ms):
         if baseline.add_withdrawn(whole, interval):
-            is_prompt = aligned(withdrawn_ms) <= whole.well_from_ms <= withdrawn_ms + _PROMPT_MS
+            is_prompt = aligned(withdrawn_ms) <= whole.well_from_ms <= withdrawn_ms + PROMPT_MS
             whole.harm, whole.suspect_at = None, last_share(rollout) if is_prompt else None
             rollout.baseline_from_ms = max(rollout.baseline_from_ms, whole.well_from_ms)
             return
-    is_late = not whole.well_calls and whole.through_ms > withdrawn_ms + 2 * _PROMPT_MS
+    is_late = not whole.well_calls and whole.through_ms > withdrawn_ms + 2 * PROMPT_MS
     wait(rollout, "calls", "unrecovered" if is_late else "recovery")
 
 

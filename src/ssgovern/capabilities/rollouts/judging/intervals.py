@@ -59,6 +59,12 @@ class Circumstances(NamedTuple):
     """Whether steps compare both versions before the new one has all traffic."""
     is_worker: bool = False
     """Whether the service receives no calls. Its only calls are then the jobs that it consumes."""
+    step_ms: int | None = None
+    """For how long the new version has had its share; None if no rollout controls its traffic."""
+    trend_calls: int = WARM_UP_CALLS
+    """The calls of an instance after which its slow calls must show a falling trend."""
+    was_slow: bool = False
+    """Whether it has had a strike for slow calls."""
 
     def is_cold(self, tally: Tally) -> bool:
         """Whether the new instances are still warming up."""

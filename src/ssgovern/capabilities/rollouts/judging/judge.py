@@ -10,7 +10,7 @@ import math
 from collections.abc import Collection
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import routes, signs
+from ssgovern.capabilities.rollouts.judging import routes, signs, warming
 from ssgovern.capabilities.rollouts.judging.intervals import (
     DOUBTFUL_SHARE,
     SLOW,
@@ -46,6 +46,7 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None
         _add_to_baseline(tally, interval, given)
         return None
     _add_to_totals(tally, interval, given)
+    warming.note_instances(tally, given.new_instances)
     unknown = routes.add(tally, interval, given)
     usual = _usual(tally)
     new, old = _compared(tally, interval, usual, unknown, given)
@@ -63,11 +64,15 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None
         tally.set_scores(sign.name, scores)
         if max(evidence) > 1:
             tally.calm_calls = 0
-        if signs.mean(scores) >= signs.STRIKE:
-            return Strike(sign.name, routes.to_blame(tally, sign.name))
+        if signs.mean(scores) < signs.STRIKE:
+            continue
+        route = routes.to_blame(tally, sign.name)
+        if sign.name != "slow" or not warming.excuses(tally, route or warming.TOTALS, given):
+            return Strike(sign.name, route)
+        tally.set_scores(sign.name, signs.kept_below(scores, signs.STRIKE))
     if _is_silent(tally, interval, usual, given, expected):
         return Strike("silent")
-    return routes.strike(tally)
+    return routes.strike(tally, given)
 
 
 def is_calm(tally: Tally, enough: int, but_for: Collection[SignName] = ()) -> bool:
@@ -169,6 +174,9 @@ def _compared(
     """
     is_baseline = bool(tally.baseline_until_ms)
     new, old = CallSum.of(interval.new), usual if is_baseline else CallSum.of(interval.old)
+    if tally.old.timed >= _LATENCY_CALLS_MIN:
+        slow = slower_than(SLOW.limit_ms(tally.old), new.latencies)
+        warming.add(tally, warming.TOTALS, new.timed, slow)
     if usual.timed >= _LATENCY_CALLS_MIN and "slow" not in given.ignored:
         limit_ms = (SLOW_WHILE_COLD if given.is_cold(tally) else SLOW).limit_ms(usual)
         new.slow, old.slow = (slower_than(limit_ms, each.latencies) for each in (new, old))

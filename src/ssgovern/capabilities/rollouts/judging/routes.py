@@ -11,10 +11,10 @@ than 4xx. All other routes share the row `UNKNOWN_ROUTES`.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import signs
+from ssgovern.capabilities.rollouts.judging import signs, warming
 from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_ON_ROUTE,
     SLOW_WHILE_COLD,
@@ -73,6 +73,9 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
             continue
         route, now = tally.routes[key], CallSum.of(calls.new)
         route.new.add(calls.new._replace(latencies={}))
+        if key in limits_ms:
+            slow = slower_than(SLOW_ON_ROUTE.limit_ms(route.old), now.latencies)
+            warming.add(tally, key, now.timed, slow)
         if key in limits_ms and "slow" not in given.ignored:
             now.slow = slower_than(limits_ms[key], now.latencies)
             route.new.slow += now.slow
@@ -83,12 +86,15 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
     return unknown
 
 
-def strike(tally: Tally) -> Strike | None:
+def strike(tally: Tally, given: Circumstances) -> Strike | None:
     """Return the sign and the route by which the new version must lose its traffic."""
     # Each route is one more chance of a false strike, so the score needed grows with their number.
     needed = signs.STRIKE * max(1, len(tally.routes) - 1)
     for key, sign, score in sorted(_scores(tally), key=lambda each: -each[2]):
-        if score >= needed and (blamed := key or next(iter(missing(tally)), "")):
+        if score >= needed and sign == "slow" and warming.excuses(tally, key, given):
+            scores = tally.routes[key].scores
+            scores[sign] = signs.kept_below(scores[sign], needed)
+        elif score >= needed and (blamed := key or next(iter(missing(tally)), "")):
             return Strike(sign, blamed)
     return None
 
@@ -102,11 +108,11 @@ def to_blame(tally: Tally, sign: SignName) -> str:
     return ""
 
 
-def in_doubt(tally: Tally, enough: int) -> str:
+def in_doubt(tally: Tally, enough: int, but_for: Collection[SignName] = ()) -> str:
     """Return a route whose few calls speak against the new version, and may soon decide."""
-    for key, _, score in _scores(tally):
+    for key, sign, score in _scores(tally):
         since = tally.warming_calls - tally.routes[key].risen_at
-        if score >= signs.CALM and since < _DOUBT_STEPS * enough:
+        if score >= signs.CALM and since < _DOUBT_STEPS * enough and sign not in but_for:
             unseen = (k for k, each in tally.routes.items() if each.due >= 1 and not each.new.calls)
             if blamed := key or next(unseen, ""):
                 return blamed

@@ -122,6 +122,11 @@ def scored(scores: list[float], evidence: Evidence) -> list[float]:
     return [max(score, 1.0) * each for score, each in zip(scores, evidence, strict=True)]
 
 
+def kept_below(scores: list[float], strike: float) -> list[float]:
+    """Lower scores so that they remain a doubt, and strike only with further evidence."""
+    return [min(each, strike / 2) for each in scores]
+
+
 def at_most(events: float) -> float:
     """Return the upper end of the 95 % score interval for the mean of a count."""
     return events + 1.92 + 1.96 * math.sqrt(events + 0.96)

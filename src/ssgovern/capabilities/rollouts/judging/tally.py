@@ -206,6 +206,11 @@ class Tally(Record):
     missed: float = Field(default=0, description="the calls that it should have ended by then")
     missed_jobs: float = Field(default=0, description="its share of the jobs since its last one")
     earlier_calls: int = Field(default=0, description="the new version's, before this tally")
+    trends: dict[str, list[tuple[int, int]]] = Field(
+        default={}, description="the new version's calls and slow calls, oldest first, by route"
+    )
+    trend_instances: int = Field(default=0, description="the instances that `trends` covers")
+    warming_share: float = Field(default=0, description="the first at which it seemed to warm up")
 
     @property
     def warming_calls(self) -> int:
@@ -244,7 +249,8 @@ class Tally(Record):
         sums = {name: getattr(self, name).copied() for name in ("new", "old", "passed")}
         keys = (key for key in (UNKNOWN_ROUTES, *routes_called) if key in self.routes)
         routes = self.routes | {key: self.routes[key].copied() for key in keys}
-        return self.model_copy(update={**sums, "scores": {**self.scores}, "routes": routes})
+        tables = {"scores": {**self.scores}, "trends": {**self.trends}, "routes": routes}
+        return self.model_copy(update=sums | tables)
 
     def restarted(self, from_ms: int, *, is_same_try: bool) -> Tally:
         """Return a tally with empty totals. Routes keep their counts, since some are rare."""
@@ -256,6 +262,9 @@ class Tally(Record):
         return Tally(
             through_ms=from_ms,
             earlier_calls=self.warming_calls,
+            trends=self.trends,
+            trend_instances=self.trend_instances,
+            warming_share=self.warming_share,
             routes=routes,
             routes_from_ms=self.routes_from_ms,
             has_more_routes=self.has_more_routes,

@@ -13,10 +13,31 @@ from ssgovern.capabilities.rollouts.model import PROMOTED, Rollout
 _SHOWN_MAX, _NAMED_MAX = 5, 10
 _HARDLY_CALLS = 10
 """With fewer calls to a route, the new version could fail a third of them unnoticed."""
+_GAPS = "collector", "apportioned", "no-callers", "many-callers"
 _TEXTS = {
     "alarms": Text(
         "These alarms of the service began during the rollout: {}.",
         "该服务的以下告警是在发布期间开始的：{}。",
+    ),
+    "critical": Text(
+        "These critical alarms began during the rollout, and were still open: {detail}.",
+        "以下严重告警在发布期间开始，且当时仍未结束：{detail}。",
+    ),
+    "callers": Text(
+        "During the rollout, {detail} got worse, but {new} was not shown to be the cause.",
+        "发布期间，{detail} 变差了，但未能证明原因是 {new}。",
+    ),
+    "ignored-callers": Text(
+        "These callers were left out with --ignore-caller: {detail}.",
+        "以下调用方已用 --ignore-caller 排除：{detail}。",
+    ),
+    "if-caller": Text(
+        "If the caller is at fault, start the rollout again with --ignore-caller.",
+        "如果问题出在调用方，请加上 --ignore-caller 重新发布。",
+    ),
+    "if-cold": Text(
+        "If the version only needs longer to warm up, start the rollout again with --ignore slow.",
+        "如果该版本只是需要更长的预热时间，请加上 --ignore slow 重新发布。",
     ),
     "serving": Text(
         "Deploy {old} again, or a fix. It gets the calls as soon as an instance is healthy.",
@@ -70,10 +91,10 @@ _TEXTS = {
     ),
     "never": Text(
         "A rollout never checks response bodies, the content and duration of streams and "
-        "WebSockets, the load on dependencies or their 4xx answers, or effects on the "
-        "callers of {service}.",
-        "发布从不检查响应体、流和 WebSocket 的内容与持续时间、依赖方的负载及其 4xx 应答，"
-        "以及对 {service} 调用方的影响。",
+        "WebSockets, or the load on dependencies or their 4xx answers. In the direct callers of "
+        "{service}, it sees only failed calls.",
+        "发布从不检查响应体、流和 WebSocket 的内容与持续时间、依赖方的负载及其 4xx 应答。"
+        "对于 {service} 的直接调用方，它只看失败的调用。",
     ),
 }
 
@@ -110,7 +131,11 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
         return [_TEXTS["serving"].of(language).format(old=wording.old_name(rollout, language))]
     if rollout.state not in PROMOTED:
         is_running = rollout.is_worker and rollout.plan.to and not rollout.is_tidy
-        return [_sentence(wording.stop_them(rollout, language), language)] if is_running else []
+        if is_running:
+            return [_sentence(wording.stop_them(rollout, language), language)]
+        if (verdict := rollout.verdict) and (verdict.caller or verdict.sign == "slow"):
+            return [_TEXTS["if-caller" if verdict.caller else "if-cold"].of(language)]
+        return []
     if wording.why_unjudged(rollout) and not rollout.tally.new.calls:
         return []
     tally, comma = rollout.tally, COMMA.of(language)
@@ -121,8 +146,14 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
     ]
     has_only_logs = rollout.is_worker and not tally.new.calls
     withdrawals = (each for each in rollout.events if each.state == "withdrawn" or each.sign)
-    strike = next((each for each in withdrawals if each.cause != "unjudged"), None)
+    strike = next(
+        (each for each in withdrawals if each.cause != "unjudged" and not each.caller), None
+    )
+    callers = rollout.caller_watch.worse if rollout.caller_watch else []
     details = {
+        "critical": wording.alarm_names(rollout.critical, language),
+        "callers": _listed([wording.caller_name(each, language) for each in callers], language),
+        "ignored-callers": comma.join(rollout.plan.ignore_callers),
         "struck": strike and wording.event(rollout, strike, language),
         "worse": _listed([*_worse(rollout, language)], language),
         "unseen": _listed(unseen, language),
@@ -135,7 +166,7 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
         "never": True,
     }
     names = {"new": wording.new_name(rollout, language), "service": rollout.service}
-    gaps = [each for each in ("collector", "apportioned") if each in rollout.cautions]
+    gaps = [each for each in _GAPS if each in rollout.cautions]
     sentences = [wording.caveat(rollout, tally.new.summary(), language)]
     sentences += [wording.warning(rollout, each, language) for each in gaps]
     sentences.append(wording.readers(rollout, language))

@@ -15,6 +15,7 @@ from ssgovern.capabilities.rollouts.model import (
     ALL,
     Rollout,
 )
+from ssgovern.capabilities.rollouts.states.caller_blame import has_harmed_caller
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     Seen,
@@ -90,7 +91,7 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
 
 def _watch_alone(rollout: Rollout, seen: Seen) -> None:
     now_ms, plan = seen.now_ms, rollout.plan
-    if has_struck(rollout, seen):
+    if has_harmed_caller(rollout, seen) or has_struck(rollout, seen):
         return
     deadline_ms = rollout.shifted_ms + 1000 * max(plan.watch_s, QUIET_STEPS * plan.step_s)
     lacking = lacks(rollout, seen.doubtful if had_share(rollout) else None)

@@ -31,6 +31,7 @@ from ssgovern.capabilities.rollouts.model import (
     Cause,
     Rollout,
 )
+from ssgovern.capabilities.rollouts.states import caller_blame
 from ssgovern.capabilities.rollouts.states.alone import (
     go_alone,
     had_share,
@@ -55,6 +56,7 @@ from ssgovern.capabilities.rollouts.states.transitions import (
 from ssgovern.errors import NotFoundError, RevisionConflictError
 
 Command = Literal["approve", "promote", "promote-all", "hold", "abort"]
+_TESTS = has_struck, has_harmed_both, has_harmed_reader, caller_blame.has_harmed_caller
 _NOTHING_MS = 60_000
 """A worker's step is stalled after this long if there is nothing to judge by."""
 
@@ -97,7 +99,8 @@ def needs_history(rollout: Rollout) -> bool:
     if rollout.is_alone:
         return rollout.state == "preparing"
     has_begun = rollout.percent or rollout.tally.new.calls
-    return bool(has_begun) and rollout.baseline is None and not rollout.is_decided
+    is_unread = rollout.baseline is None or rollout.caller_watch is None
+    return bool(has_begun) and is_unread and not rollout.is_decided
 
 
 def advance(rollout: Rollout, seen: Seen) -> None:
@@ -124,7 +127,7 @@ def advance(rollout: Rollout, seen: Seen) -> None:
     elif rollout.percent and seen.now_ms >= rollout.until_ms:
         # Callers have fallen back by their own clocks. That is no fault of the new version.
         withdraw(rollout, seen.now_ms, "unjudged")
-    elif not any(test(rollout, seen) for test in (has_struck, has_harmed_both, has_harmed_reader)):
+    elif not any(test(rollout, seen) for test in _TESTS):
         _proceed(rollout, seen)
 
 
@@ -158,6 +161,12 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
     elif command == "promote" and rollout.baseline and rollout.awaits_recovery:
         rollout.baseline = baseline.renewed(rollout.baseline)
         retry(rollout, now_ms, "resumed", by)
+    elif command == "promote" and rollout.caller_watch and rollout.awaits_callers:
+        caller_blame.accept(rollout.caller_watch)
+        retry(rollout, now_ms, "resumed", by)
+    elif command == "promote" and rollout.awaits_alarm:
+        rollout.accepted_episode = rollout.critical[-1].episode
+        enter(rollout, state, now_ms, "resumed", by=by)
     else:
         _promote(rollout, now_ms, by, to_the_end=command == "promote-all")
 
@@ -190,8 +199,10 @@ def is_stalled(rollout: Rollout, now_ms: int) -> bool:
     if rollout.still_serves:
         # Otherwise the message about the verdict has said so.
         return not (rollout.verdict and rollout.verdict.is_alone)
-    if rollout.waits_detail in ("unrecovered", "harmed-again"):
+    if rollout.waits_detail in ("unrecovered", "harmed-again", "caller-again", "critical"):
         return True
+    if rollout.awaits_callers and rollout.waits_for == "calls":
+        return False
     if rollout.is_alone and rollout.state == "watching":
         return False
     if rollout.state == "withdrawn":
@@ -217,6 +228,7 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
     rollout.is_on_hold = False
     if to_the_end:
         rollout.plan.watch_s = 0
+        rollout.accepted_episode = max((e.episode for e in rollout.critical), default=0)
     if rollout.percent == ALL:
         decide(rollout, "retiring", now_ms, "promoted", by=by)
         return
@@ -244,12 +256,18 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
         return
     elif seen.blind and not (step == ALL and not rollout.plan.watch_s):
         wait(rollout, "counts", seen.blind)
+    elif rollout.holding_alarms and not _is_retry(rollout):
+        wait(rollout, "calls", "critical")
     elif rollout.state == "preparing":
         if step == "confirm":
             enter(rollout, "held", now_ms)
         elif not rollout.is_on_hold:
             shift(rollout, step, now_ms)
-    elif lacking := lacks_readers(rollout, seen) or lacks(rollout, seen.doubtful):
+    elif (
+        lacking := lacks_readers(rollout, seen)
+        or lacks(rollout, seen.doubtful)
+        or caller_blame.lacks_callers(rollout)
+    ):
         wait(rollout, *lacking)
     elif rollout.is_on_hold:
         return
@@ -259,11 +277,19 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
         prepare(rollout, rollout.step + 1, now_ms, tally=rollout.tally)
 
 
+def _is_retry(rollout: Rollout) -> bool:
+    """Whether the next shift only repeats a share. The first try's alarm must not delay that."""
+    step = rollout.plan.steps[rollout.step]
+    return not rollout.percent and any(each.percent == step for each in rollout.events)
+
+
 def _pause(rollout: Rollout, seen: Seen) -> None:
     if seen.blind:
         wait(rollout, "counts", seen.blind)
     elif rollout.baseline and rollout.awaits_recovery:
         await_recovery(rollout, rollout.baseline, seen)
+    elif rollout.caller_watch and rollout.awaits_callers:
+        caller_blame.await_callers(rollout, rollout.caller_watch, seen)
     elif seen.now_ms - rollout.since_ms < max(PAUSE_MS_MIN, 500 * rollout.plan.step_s):
         wait(rollout, "time")
     elif not rollout.is_on_hold:

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Tally
 from ssgovern.capabilities.rollouts.model import (
@@ -47,6 +48,8 @@ class Seen(NamedTuple):
     """How the item's other readers have fared since all have it, as far as that has been read."""
     is_followed: bool = True
     """Whether any program follows the item."""
+    callers: Sequence[CallerInterval] = ()
+    """The complete intervals of the direct callers, from `caller_blame.counted_through_ms` on."""
 
 
 def await_instances(rollout: Rollout, now_ms: int) -> None:

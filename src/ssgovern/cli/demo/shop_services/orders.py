@@ -109,5 +109,6 @@ routes = [Route("/orders", place, methods=["POST"]), Route("/settings", settings
 app = ssgovern.asgi.govern(
     Starlette(routes=routes, lifespan=lifespan),
     service="orders",
+    version="v1",
     port=int(os.environ["UVICORN_PORT"]),
 )

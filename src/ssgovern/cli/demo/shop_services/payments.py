@@ -76,6 +76,7 @@ routes = [
 app = ssgovern.asgi.govern(
     Starlette(routes=routes, lifespan=lifespan),
     service="payments",
+    version="v1",
     port=int(os.environ["UVICORN_PORT"]),
 )
 app.state.has_outage = False

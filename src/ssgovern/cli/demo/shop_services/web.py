@@ -56,5 +56,6 @@ routes = [
 app = ssgovern.asgi.govern(
     Starlette(routes=routes, exception_handlers={httpx.HTTPError: call_failed}),
     service="web",
+    version="v1",
     port=int(os.environ["UVICORN_PORT"]),
 )

@@ -61,7 +61,10 @@ async def view_of(site: Site, page: Page, call: ConsoleCall) -> View:
     # Copy the pieces, because users may share a cached view.
     pieces = dict(view.pieces)
     for id_ in (*frame.above, *frame.below):
-        pieces[id_] = wrapped(id_, await site.service_panels[id_].render(call, frame.key))
+        panel = site.service_panels[id_]
+        pieces[id_] = wrapped(id_, shown := await panel.render(call, frame.key))
+        if shown:
+            pieces |= {each: wrapped(each, "") for each in panel.replaces if each in pieces}
     return replace(view, pieces=pieces)
 
 

@@ -72,6 +72,8 @@ class ServicePanel(NamedTuple):
     render: Callable[[ConsoleCall, ServiceKey], Awaitable[Markup]]
     tab: str = ""
     """The tab at whose end the panel stands. Without one, it stands above all tabs."""
+    replaces: tuple[str, ...] = ()
+    """The ids of the page's own pieces that are left empty while the panel shows something."""
 
 
 class OverviewPart(NamedTuple):

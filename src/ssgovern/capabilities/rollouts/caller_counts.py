@@ -1,0 +1,85 @@
+"""Reads a service's direct callers and their counts. One query covers all callers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import callers
+from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Calls
+from ssgovern.capabilities.rollouts.model import HarmedCaller, Rollout
+from ssgovern.capabilities.rollouts.reading import CountReader
+from ssgovern.capabilities.rollouts.states.transitions import aligned
+from ssgovern.capabilities.telemetry.changes.instances import query_range
+from ssgovern.capabilities.telemetry.queries import BreakdownQuery, OutcomesQuery, TopologyQuery
+
+
+class CallerCounts:
+    """Asks the collectors about callers. Methods raise `SsGovernError`s."""
+
+    def __init__(self, reader: CountReader) -> None:
+        self._reader = reader
+
+    async def names(self, rollout: Rollout) -> list[str]:
+        """Return the callers of the last hour that the plan does not ignore, the busiest first."""
+        service, ignored = rollout.service, rollout.plan.ignore_callers
+        if "*" in ignored:
+            return []
+        query = TopologyQuery(namespace=rollout.namespace, around=service, since="1h")
+        graph = await self._reader.if_known(query.focused(services=[service], is_whole=True))
+        names = [each.caller for each in graph.edges if each.callee == service] if graph else []
+        return [each for each in names if each not in ("", service, *ignored)]
+
+    async def watch(self, rollout: Rollout, before: Sequence[Interval]) -> CallerWatch:
+        """Return the callers' baselines, which end with the service's own."""
+        if not before or "failing" in rollout.plan.ignore:
+            return CallerWatch()
+        names, until_ms = (
+            await self.names(rollout),
+            before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS,
+        )
+        if len(names) > limits.ROLLOUT_CALLERS_MAX:
+            rollout.cautions["many-callers"] = ""
+            del names[limits.ROLLOUT_CALLERS_MAX :]
+        watch, times = CallerWatch(), (until_ms - limits.ROLLOUT_BASELINE_MS, until_ms)
+        for first in range(0, len(names), limits.ROLLOUT_CALLERS_READ_MAX):
+            some = names[first : first + limits.ROLLOUT_CALLERS_READ_MAX]
+            watch.callers |= callers.frozen(await self.counts(rollout, some, *times)).callers
+        return watch
+
+    async def counts(
+        self, rollout: Rollout, names: Collection[str], since_ms: int, until_ms: int
+    ) -> list[CallerInterval]:
+        """Return every interval that begins in a range, empty ones too."""
+        if not names or since_ms >= until_ms:
+            return []
+        query = OutcomesQuery(**query_range(rollout.namespace, since_ms, until_ms))
+        answer = await self._reader.if_known(query.focused(services=[*names]))
+        if answer is None:
+            rollout.cautions["no-callers"] = ""
+        by_start: dict[int, dict[str, dict[str, Calls]]] = {}
+        for time_ms, name, version, calls, failed in answer.outcomes if answer else ():
+            by_start.setdefault(time_ms, {}).setdefault(name, {})[version] = Calls(calls, failed)
+        starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
+        return [CallerInterval(each, by_start.get(each, {})) for each in starts_ms]
+
+    async def route(self, rollout: Rollout, caller: HarmedCaller, now_ms: int) -> str:
+        """Return the caller's route whose failures have grown the most."""
+
+        async def routes(since_ms: int, until_ms: int) -> dict[str, tuple[int, int]]:
+            times = query_range(rollout.namespace, since_ms, until_ms)
+            answer = await self._reader.if_known(BreakdownQuery(**times, service=caller.service))
+            return (
+                {each.name: (each.calls, each.errors) for each in answer.groups} if answer else {}
+            )
+
+        def growth(name: str) -> float:
+            calls, failed = before.get(name, (1, 0))
+            return now[name][1] - now[name][0] * failed / calls
+
+        started_ms = aligned(rollout.started_ms)
+        before = await routes(started_ms - limits.ROLLOUT_BASELINE_MS, started_ms)
+        now = await routes(caller.since_ms, now_ms)
+        return max(now, key=growth, default="")[: limits.ROLLOUT_ROUTE_CHARS_MAX]

@@ -1,0 +1,67 @@
+"""Tells instances that are warming up from slow ones, by the trend of their slow calls. Pure.
+
+A cache fills with calls and not with time, so the trend is measured in calls.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from ssgovern.capabilities.rollouts.judging.intervals import Circumstances
+from ssgovern.capabilities.rollouts.judging.tally import Tally
+
+TOTALS = ""
+"""The key of all calls in `Tally.trends`. The other keys are those of routes."""
+_PARTS_MAX = 12
+_UNCLEAR_MS, _FALLING_MS = 600_000, 1_800_000
+"""How long a step excuses slow calls that show no trend yet, and those that get fewer."""
+_DEVIATIONS = 1.5
+
+
+def note_instances(tally: Tally, instances: int) -> None:
+    """Begin the trends anew when further instances start, because those are cold."""
+    if instances > tally.trend_instances:
+        tally.trends, tally.trend_instances = {}, instances
+
+
+def add(tally: Tally, key: str, calls: int, slow: int) -> None:
+    """Add the new version's calls of an interval."""
+    if not calls:
+        return
+    parts = [*tally.trends.get(key, ()), (max(calls, slow), slow)]
+    if len(parts) > _PARTS_MAX:
+        at = min(range(_PARTS_MAX), key=lambda n: parts[n][0] + parts[n + 1][0])
+        parts[at : at + 2] = [_sum(parts[at : at + 2])]
+    tally.trends[key] = parts
+
+
+def excuses(tally: Tally, key: str, given: Circumstances) -> bool:
+    """Whether slow calls are no strike for now. Records the first share at which that happens."""
+    if given.step_ms is None or given.step_ms >= _FALLING_MS:
+        return False
+    parts = tally.trends.get(key, [])
+    is_unclear = _sum(parts)[0] < given.trend_calls * given.new_instances
+    if _is_falling(parts) or (is_unclear and given.step_ms < _UNCLEAR_MS and not given.was_slow):
+        tally.warming_share = tally.warming_share or given.share
+        return True
+    return False
+
+
+def _is_falling(parts: Sequence[tuple[int, int]]) -> bool:
+    """Whether the share of slow calls still falls. One that has levelled off soon does not."""
+    half, third = len(parts) // 2, len(parts) // 3
+    by_halves = _is_lower(_sum(parts[:half]), _sum(parts[half:]), 0.8)
+    return by_halves or _is_lower(_sum(parts[third:-third]), _sum(parts[-third:]), 1.0)
+
+
+def _is_lower(earlier: tuple[int, int], later: tuple[int, int], ratio_max: float) -> bool:
+    if not (earlier[0] and later[0]):
+        return False
+    before, now, both = (slow / calls for calls, slow in (earlier, later, _sum([earlier, later])))
+    deviation = math.sqrt(both * (1 - both) * (1 / earlier[0] + 1 / later[0]))
+    return now <= ratio_max * before and before - now > _DEVIATIONS * deviation
+
+
+def _sum(parts: Sequence[tuple[int, int]]) -> tuple[int, int]:
+    return sum(calls for calls, _ in parts), sum(slow for _, slow in parts)

@@ -1,0 +1,150 @@
+"""Withdraws a version whose callers get worse, to find out whether it is the cause. Pure.
+
+Invariants: a version is rolled back only after the same caller has twice recovered promptly without
+it. Every wait for a caller has an end, or asks a person, whose `promote` ends it.
+"""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging import callers, signs
+from ssgovern.capabilities.rollouts.judging.callers import CallerWatch, WatchedCaller
+from ssgovern.capabilities.rollouts.judging.evidence import PROMPT_MS
+from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout, Wait
+from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned, decide, wait, withdraw
+
+_WITH_SHIFT, _LATER, _PROVEN = 2, 1, 4
+"""The blame for harm that began with a shift, for harm that began later, and for a rollback."""
+_NOISY_MS, _AGAIN_MS = 120_000, 80_000
+"""For how long a noisy caller must be worse, and one that has already caused a withdrawal."""
+_PATIENCE_MS = 300_000
+"""The longest wait for a caller to recover, or for a doubt about it to end."""
+_LATE_WITHDRAWALS_MAX = 2
+"""After so many withdrawals, only harm that begins with a shift causes another."""
+_OWN_WITHDRAWALS_MAX, _WITHDRAWALS_MAX = 6, 12
+"""After so many for one caller, or for all, a person decides."""
+
+
+def counted_through_ms(rollout: Rollout) -> int | None:
+    """Return the time from which the callers' counts are needed; None if they are not."""
+    watch = rollout.caller_watch
+    if not (watch and watch.callers and (rollout.percent or rollout.awaits_callers)):
+        return None
+    return max(watch.through_ms, aligned(rollout.shifted_ms))
+
+
+def has_harmed_caller(rollout: Rollout, seen: Seen) -> bool:
+    """Judge the callers' new counts, and withdraw the new version if one of them is worse."""
+    if not (watch := rollout.caller_watch) or not rollout.percent:
+        return False
+    if watch.shifted_ms != rollout.shifted_ms:
+        callers.restart(watch, rollout.shifted_ms, rollout.percent)
+    for interval in seen.callers:
+        callers.add(watch, interval)
+    worse = {name: each for name, each in watch.callers.items() if _is_lasting(watch, each)}
+    if not _can_withdraw(rollout):
+        # Without an experiment, only the timing links a caller to the new version.
+        watch.worse = [name for name, each in worse.items() if not each.has_deployed]
+        return False
+    watch.worse = sorted({*watch.worse, *worse})
+    watch.suspects = {
+        name: blame
+        for name, each in worse.items()
+        if not each.relief and (blame := _stake(watch, each))
+    }
+    if not watch.suspects:
+        return False
+    watch.withdrawals += 1
+    for caller in (worse[name] for name in watch.suspects):
+        caller.withdrawals += 1
+        caller.relief = caller.relief_from_ms = 0
+        caller.without = 0, 0
+    withdraw(rollout, seen.now_ms, "failing")
+    _name(rollout, watch, max(watch.suspects, key=lambda name: worse[name].failed))
+    return True
+
+
+def lacks_callers(rollout: Rollout) -> tuple[Wait, str] | None:
+    """Return why the callers keep a step from passing."""
+    watch, through_ms = rollout.caller_watch, counted_through_ms(rollout)
+    if not watch or through_ms is None or not _can_withdraw(rollout):
+        return None
+    if rollout.percent == ALL and not rollout.plan.watch_s:
+        return None
+    if through_ms < rollout.tally.through_ms:
+        return "calls", "caller-counts"
+    shortest_s = rollout.plan.watch_s if rollout.percent == ALL else rollout.plan.step_s
+    is_patient = through_ms < rollout.shifted_ms + 1000 * shortest_s + _PATIENCE_MS
+    # One good interval must not clear a caller that has already recovered without the version.
+    doubts = (e.blame or (e.is_in_doubt and _stake(watch, e)) for e in watch.callers.values())
+    if is_patient and any(doubts):
+        return "calls", "caller-doubt"
+    return None
+
+
+def await_callers(rollout: Rollout, watch: CallerWatch, seen: Seen) -> None:
+    """Watch whether the suspects recover without the new version, and how soon."""
+    most = max(watch.callers[name].withdrawals for name in watch.suspects)
+    if most >= _OWN_WITHDRAWALS_MAX or watch.withdrawals >= _WITHDRAWALS_MAX:
+        wait(rollout, "calls", "caller-again")
+        return
+    withdrawn_ms = next((e.time_ms for e in rollout.events[::-1] if e.caller), rollout.since_ms)
+    for start_ms, calls in seen.callers:
+        watch.through_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
+        for name, stake in [*watch.suspects.items()]:
+            caller = watch.callers[name]
+            if callers.has_recovered(caller, start_ms, calls.get(name, {})):
+                # A quiet caller may look well by chance just before the withdrawal.
+                is_prompt = caller.relief_from_ms <= withdrawn_ms + PROMPT_MS
+                is_prompt &= start_ms > withdrawn_ms
+                caller.blame += stake if is_prompt else 0
+                caller.is_noisy |= not is_prompt
+            elif start_ms >= withdrawn_ms + _PATIENCE_MS:
+                total, failed = caller.without
+                caller.outage = round(min(1.0, signs.at_most(failed) / (total or 1)), 4)
+                caller.blame = 0
+            else:
+                continue
+            del watch.suspects[name]
+            if caller.blame >= _PROVEN:
+                decide(rollout, "reverting", seen.now_ms, "failing")
+                _name(rollout, watch, name)
+                return
+    wait(rollout, "calls", "caller-recovery")
+
+
+def accept(watch: CallerWatch) -> None:
+    """Stop judging the suspects, because a person has accepted their state."""
+    watch.callers = {name: e for name, e in watch.callers.items() if name not in watch.suspects}
+    watch.suspects = {}
+
+
+def _can_withdraw(rollout: Rollout) -> bool:
+    return not rollout.is_alone and (bool(rollout.plan.config) or not rollout.is_worker)
+
+
+def _is_lasting(watch: CallerWatch, caller: WatchedCaller) -> bool:
+    least_ms = _NOISY_MS if caller.is_noisy else _AGAIN_MS if caller.withdrawals else 0
+    return caller.is_worse and watch.through_ms - caller.worse_from_ms >= least_ms
+
+
+def _stake(watch: CallerWatch, caller: WatchedCaller) -> int:
+    """Return the blame that a prompt recovery would add; 0 if that is not worth a withdrawal."""
+    if caller.worse_from_ms <= watch.shifted_ms + PROMPT_MS or not caller.was_well:
+        return _WITH_SHIFT
+    if caller.is_noisy:
+        return 0
+    return _LATER if caller.blame or watch.withdrawals < _LATE_WITHDRAWALS_MAX else 0
+
+
+def _name(rollout: Rollout, watch: CallerWatch, name: str) -> None:
+    """Put a caller's figures into the last event, in place of the versions'."""
+    caller, event = watch.callers[name], rollout.events[-1]
+    event.new = event.old = None
+    event.caller = HarmedCaller(
+        service=name,
+        since_ms=caller.worse_from_ms,
+        calls=caller.calls,
+        failed=caller.failed,
+        usual=caller.normal,
+    )
