@@ -131,10 +131,21 @@ class LeavingSite:
             process.watch.wanted["title"] = "title-0"
             for subject in process.watch.shown:
                 repeat(stack, partial(process.observe, subject), 1.0 if subject in CALLS else 3.0)
+        if "python" in self.processes:
+            repeat(stack, self._keep_python_busy_at_nacos, 8.0)
         self.lists: dict[int, ListWatch] = {}
         self.until_well()
         self.running = self._find_running()
         self.stop_watching_nacos = self.watch_lists(NACOS)
+
+    def _keep_python_busy_at_nacos(self) -> None:
+        """Avoid two faults that need no switch, and together drop the instance for good.
+
+        After any cut, Python's client may send no more health checks. Nacos 2.5.1 then probes the
+        idle connection, and may eject it although it has answered.
+        """
+        if "default_backend nacos" in (self.root / "haproxy.cfg").read_text():
+            self.processes["python"].fetch("services")
 
     def _client(self, machine: int) -> httpx.Client:
         """Return a client that has only the token from Nacos, and keeps no connection."""

@@ -28,6 +28,10 @@ class Shop:
     async def instances(self, request):
         return web.json_response(await self.addresses(request.match_info["service"]))
 
+    async def services(self, _request):
+        listed = await self.naming.list_services(nacos.ListServiceParam(group_name=GROUP))
+        return web.json_response(listed.services)
+
     async def host(self, _request):
         await asyncio.sleep(0.2)
         return web.Response(text=HOST)
@@ -50,7 +54,7 @@ async def main():
 
     application = web.Application()
     application.router.add_get("/instances/{service}", shop.instances)
-    for page in (shop.title, shop.host, shop.call):
+    for page in (shop.title, shop.host, shop.call, shop.services):
         application.router.add_get(f"/{page.__name__}", page)
     runner = web.AppRunner(application)
     await runner.setup()
