@@ -33,6 +33,8 @@ A commit that fills a row group is compressed straight into the database file. A
 through DuckDB's log first, and so writes five times as many bytes. The value is not lower because
 smaller row groups make scans slower.
 """
+TELEMETRY_SAMPLE_EVERY = 100
+"""Where ordinary traces are left out, one in this many stays. Its id decides, in all collectors."""
 TELEMETRY_NAME_CHARS_MAX = 256
 """Longer span names, routes and labels are cut."""
 TELEMETRY_RULE_CHARS_MAX = 1_024

@@ -99,6 +99,13 @@ class TelemetrySettings(Section):
     disk_bytes: Annotated[
         int, Field(ge=64 << 20, le=1 << 50, description="size above which the oldest data goes")
     ] = 4 << 30
+    thinning: Annotated[
+        bool,
+        Field(description="above disk_bytes, delete ordinary records first; false: the oldest"),
+    ] = True
+    slow_ms: Annotated[
+        int, Field(ge=1, le=86_400_000, description="a trace with a span this long is not ordinary")
+    ] = 500
     free_bytes: Annotated[
         int, Field(ge=0, le=1 << 50, description="free disk space that the collector leaves alone")
     ] = 256 << 20

@@ -45,6 +45,8 @@ _KEYS = {
     "telemetry.records_hours": "How long spans and logs are kept.  [default: 72]",
     "telemetry.counts_days": "How long counts and samples are kept.  [default: 90]",
     "telemetry.disk_bytes": "Size above which the oldest data is deleted.  [default: 4 GiB]",
+    "telemetry.thinning": "Delete ordinary records before failed and slow ones.  [default: true]",
+    "telemetry.slow_ms": "A trace with a span this long counts as slow.  [default: 500]",
     "telemetry.free_bytes": "Free disk space to leave alone.  [default: 256 MiB]",
     "telemetry.memory_bytes": "Memory for its databases.  [default: 1 GiB]",
     "telemetry.metrics_series": "Most series of applications' metrics.  [default: 250000]",
@@ -63,6 +65,7 @@ _METAVARS = {
     **dict.fromkeys(("host", "advertise"), "HOST"),
     **dict.fromkeys(("dir", "file"), "PATH"),
     "url": "URL",
+    "thinning": "true|false",
     "signals": "LIST",
 }
 
