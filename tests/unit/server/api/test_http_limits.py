@@ -510,3 +510,18 @@ def test_stopping_does_not_wait_for_other_nodes() -> None:
         writer.close()
 
     on_port(body)
+
+
+def test_two_servers_listen_on_one_port_only_if_both_share_it() -> None:
+    async def run() -> None:
+        first, second, other = (HttpServer(Site().front, lambda: 0) for _ in range(3))
+        address = await first.start("127.0.0.1", 0, is_shared=True)
+        try:
+            assert await second.start(*address, is_shared=True) == address
+            with pytest.raises(OSError, match="in use"):
+                await other.start(*address)
+        finally:
+            await first.stop()
+            await second.stop()
+
+    asyncio.run(run())

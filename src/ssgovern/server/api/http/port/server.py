@@ -129,9 +129,17 @@ class HttpServer:
         return len(self.room)
 
     async def start(
-        self, host: str, port: int, tls: TlsListener | PlainOrTls | None = None
+        self,
+        host: str,
+        port: int,
+        tls: TlsListener | PlainOrTls | None = None,
+        *,
+        is_shared: bool = False,
     ) -> tuple[str, int]:
-        """Start accepting connections; return the first bound address. Raises OSError."""
+        """Start accepting connections; return the first bound address. Raises OSError.
+
+        With `is_shared`, other processes of the same user may listen on the port too.
+        """
         loop = asyncio.get_running_loop()
 
         def accept() -> asyncio.Protocol:
@@ -143,6 +151,7 @@ class HttpServer:
             port,
             backlog=4096,
             gate=self._gate,
+            is_shared=is_shared,
         )
         self._sweep(loop)
         return self._server.address
