@@ -92,7 +92,7 @@ class Collector:
         self._tls = tls
         self._hosts = plan.settings.host.split(",")
         self._started_ms = runtime.wall_ms()
-        self._grpc_port = 0
+        self._grpc_port = self._budget_bytes = 0
         self._shared: RemoteSystem | None = None
         """The store of spans and logs, if other collectors may use it too."""
         self.membership = CollectorMembership(registry)
@@ -133,6 +133,10 @@ class Collector:
         settings, loop = self._plan.settings, asyncio.get_running_loop()
         directory = await self._lock()
         stack.callback(directory.close)
+        if directory.budget_bytes and "disk_bytes" not in settings.model_fields_set:
+            settings = settings.model_copy(update={"disk_bytes": directory.budget_bytes})
+        self._budget_bytes = settings.disk_bytes
+        log.info("keeping up to %d MiB: see telemetry.disk_bytes", settings.disk_bytes >> 20)
         memory_bytes = settings.memory_bytes
         if 0 < (allowed_bytes := memory_bytes_max()) < 2 * memory_bytes:
             memory_bytes = max(allowed_bytes // 2, _MEMORY_BYTES_MIN)
@@ -173,11 +177,11 @@ class Collector:
         return directory
 
     async def _lock(self) -> CollectorDirectory:
-        path = Path(self._plan.settings.dir)
+        path, metrics_bytes = Path(self._plan.settings.dir), self._plan.settings.metrics_disk_bytes
         check_writable(path)
         for _ in range(_LOCK_TRIES if self._plan.node_id else 1):
             try:
-                return CollectorDirectory(path, self._runtime.random_bytes)
+                return CollectorDirectory(path, self._runtime.random_bytes, metrics_bytes)
             except BlockingIOError:
                 await asyncio.sleep(_LOCK_PAUSE_S)
         raise ConfigError(f"another collector uses {path}: stop it, or name another directory")
@@ -297,6 +301,7 @@ class Collector:
             problem=self.writer.problem,
             queued_bytes=self.intake.queued_bytes,
             disk_bytes=self.writer.disk_bytes,
+            budget_bytes=self._budget_bytes,
             resident_bytes=resident_bytes(),
             oldest_record_ms=self.writer.records.oldest_ms,
             records_hours=self._plan.settings.records_hours,

@@ -123,6 +123,8 @@ def test_a_node_runs_a_collector_for_opentelemetry(
     both = ("--telemetry-http-port", ports[0], "--telemetry-grpc-port", ports[1])
     watched = Watched(stack, tmp_path, *CHILD, *both)
     [state] = watched.collectors(1)
+    identity = json.loads((watched.node.data_dir / "telemetry/collector.json").read_text())
+    assert state["budget_bytes"] == identity["disk_bytes"]
     with caplog.at_level(logging.WARNING):
         trace_id = send_with_opentelemetry(state["http_address"], state["grpc_address"])
     assert not caplog.records

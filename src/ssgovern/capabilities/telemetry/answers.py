@@ -487,6 +487,7 @@ class CollectorState(TelemetryBody):
     problem: str = Field(description="why it cannot store everything now; empty if it can")
     queued_bytes: int
     disk_bytes: int
+    budget_bytes: int = Field(default=0, description="its telemetry.disk_bytes; 0 if unknown")
     resident_bytes: int
     oldest_record_ms: int = Field(description="0 if there are no spans or logs")
     records_hours: int = Field(default=0, description="how long spans and logs should be kept")

@@ -155,7 +155,7 @@ async def _run_once(context: _Context, address: tuple[str, int]) -> str:
 def _instructions(config: ServerConfig, address: tuple[str, int], keys: Sequence[bytes]) -> bytes:
     sections = {"node", "listen", "tls", "log", "data_dir", "telemetry"}
     instructions = {
-        "config": config.model_dump(include=sections),
+        "config": config.model_dump(include=sections, exclude_unset=True),
         "address": address,
         "advertised": config.advertised(address[1]),
         "is_clustered": config.is_clustered,

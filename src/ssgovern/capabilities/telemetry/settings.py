@@ -97,7 +97,8 @@ class TelemetrySettings(Section):
         int, Field(ge=1, le=3_650, description="how long counts of calls and samples are kept")
     ] = 90
     disk_bytes: Annotated[
-        int, Field(ge=64 << 20, le=1 << 50, description="size above which the oldest data goes")
+        int,
+        Field(ge=64 << 20, le=1 << 50, description="disk budget; unless set, a new dir sizes it"),
     ] = 4 << 30
     thinning: Annotated[
         bool,

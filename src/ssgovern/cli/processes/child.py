@@ -29,11 +29,12 @@ class NodeLeft(NamedTuple):
 
 def values_of(config: ServerConfig) -> dict[str, Any]:
     """Return a configuration as plain values, including its secrets."""
-    values = config.model_dump()
+    # A key that is not set may mean more than its default, as `telemetry.disk_bytes` does.
+    values = config.model_dump(exclude_unset=True)
     for key in config_keys():
         if key.is_secret:
             section, name = key.name.split(".")
-            values[section][name] = getattr(getattr(config, section), name)
+            values.setdefault(section, {})[name] = getattr(getattr(config, section), name)
     return values
 
 

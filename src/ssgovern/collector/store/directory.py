@@ -1,4 +1,4 @@
-"""A collector's directory: its lock, its format version and its identity."""
+"""A collector's directory: its lock, its format version, its identity and its disk budget."""
 
 from __future__ import annotations
 
@@ -13,6 +13,13 @@ from ssgovern.errors import ConfigError
 FORMAT = 2
 """Format 1 lacks only tables, which the stores create. Its readers fail on retried attempts."""
 _FILE = "collector.json"
+_BUDGET_MIB_MIN, _BUDGET_MIB_MAX = 64, 32 << 10
+
+
+def budget_for(free_bytes: int, metrics_bytes: int) -> int:
+    """Return half of the space that applications' metrics leave. The rest is for the node."""
+    spare_mib = (free_bytes - min(metrics_bytes, free_bytes // 2)) >> 20
+    return min(max(spare_mib // 2, _BUDGET_MIB_MIN), _BUDGET_MIB_MAX) << 20
 
 
 class CollectorDirectory:
@@ -22,14 +29,18 @@ class CollectorDirectory:
     cannot be used for another reason.
     """
 
-    def __init__(self, path: Path, random_bytes: Callable[[int], bytes]) -> None:
+    def __init__(
+        self, path: Path, random_bytes: Callable[[int], bytes], metrics_bytes: int = 0
+    ) -> None:
         self.path = path.absolute()
+        self.budget_bytes = 0
+        """The budget that was chosen when the directory was new; 0 if an older release made it."""
         try:
             path.mkdir(mode=0o750, parents=True, exist_ok=True)
             self._lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
             try:
                 fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                self.id = self._identity(random_bytes)
+                self.id = self._identity(random_bytes, metrics_bytes)
             except BaseException:
                 self.close()
                 raise
@@ -40,17 +51,18 @@ class CollectorDirectory:
                 f"cannot use {path} for telemetry: {error.strerror}; name another directory"
             ) from error
 
-    def _identity(self, random_bytes: Callable[[int], bytes]) -> str:
+    def _identity(self, random_bytes: Callable[[int], bytes], metrics_bytes: int) -> str:
         file = self.path / _FILE
         if not file.exists():
-            self._write_identity(random_bytes(6).hex())
+            self._write_identity(random_bytes(6).hex(), budget_for(self.free_bytes, metrics_bytes))
         try:
             found = json.loads(file.read_bytes())
             version, id_ = int(found["format"]), str(found["id"])
+            self.budget_bytes = max(int(found.get("disk_bytes", 0)), 0)
         except (ValueError, KeyError, TypeError):
             raise ConfigError(f"{file} is damaged: delete it to get a new identity") from None
         if version == 1:
-            self._write_identity(id_)
+            self._write_identity(id_, 0)
         elif version != FORMAT:
             raise ConfigError(
                 f"{self.path} has format {version}, and this release reads {FORMAT}: run the "
@@ -58,10 +70,10 @@ class CollectorDirectory:
             )
         return id_
 
-    def _write_identity(self, id_: str) -> None:
+    def _write_identity(self, id_: str, budget_bytes: int) -> None:
         draft = (self.path / _FILE).with_suffix(".tmp")
         with draft.open("w") as out:
-            json.dump({"format": FORMAT, "id": id_}, out)
+            json.dump({"format": FORMAT, "id": id_, "disk_bytes": budget_bytes}, out)
             out.flush()
             os.fsync(out.fileno())
         draft.rename(self.path / _FILE)

@@ -511,11 +511,12 @@ async def status(target: Target, /, **given: object) -> None:
             [
                 *(each[name] for name in ("id", "http_address", "grpc_address")),
                 bytes_text(each["disk_bytes"]),
+                bytes_text(each["budget_bytes"]) if each.get("budget_bytes") else "-",
                 each["problem"] or "ok",
             ]
             for each in collectors
         ]
-        _table(("COLLECTOR", "OTLP/HTTP", "OTLP/GRPC", "DISK", "STATE"), rows)
+        _table(("COLLECTOR", "OTLP/HTTP", "OTLP/GRPC", "DISK", "BUDGET", "STATE"), rows)
         for each in collectors:
             if (hours := each.get("fitting_hours")) is not None:
                 advice = short_history(each["id"], hours, each["records_hours"])

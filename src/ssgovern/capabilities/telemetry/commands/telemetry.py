@@ -44,7 +44,7 @@ _KEYS = {
     "telemetry.dir": "Directory for its data.  [default: ss-govern-telemetry]",
     "telemetry.records_hours": "How long spans and logs are kept.  [default: 72]",
     "telemetry.counts_days": "How long counts and samples are kept.  [default: 90]",
-    "telemetry.disk_bytes": "Size above which the oldest data is deleted.  [default: 4 GiB]",
+    "telemetry.disk_bytes": "Size above which data is deleted.  [default: from the free space]",
     "telemetry.thinning": "Delete ordinary records before failed and slow ones.  [default: true]",
     "telemetry.slow_ms": "A trace with a span this long counts as slow.  [default: 500]",
     "telemetry.free_bytes": "Free disk space to leave alone.  [default: 256 MiB]",
