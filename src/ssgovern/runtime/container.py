@@ -20,32 +20,32 @@ _NO_LIMIT = 1 << 60
 
 def cores_max(root: Path = Path("/")) -> int:
     """Return this process's CPU quota in whole cores, rounded up; 0 if it has none."""
-    numbers = _numbers(root, "", "cpu.max") or [
-        *_numbers(root, "cpu", "cpu.cfs_quota_us"),
-        *_numbers(root, "cpu", "cpu.cfs_period_us"),
-    ]
-    return math.ceil(numbers[0] / numbers[1]) if len(numbers) == 2 else 0
+    quotas = _numbers(root, "", "cpu.max")
+    quotas += _numbers(root, "cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us")
+    return min((math.ceil(each[0] / each[1]) for each in quotas if len(each) == 2), default=0)
 
 
 def memory_bytes_max(root: Path = Path("/")) -> int:
     """Return this process's memory limit; 0 if it has none."""
-    numbers = _numbers(root, "", "memory.max") or _numbers(root, "memory", "memory.limit_in_bytes")
-    return numbers[0] if numbers and numbers[0] < _NO_LIMIT else 0
+    sizes = _numbers(root, "", "memory.max") + _numbers(root, "memory", "memory.limit_in_bytes")
+    return min((size for each in sizes for size in each if size < _NO_LIMIT), default=0)
 
 
-def _numbers(root: Path, controller: str, file: str) -> list[int]:
-    """Read a file of this process's cgroup, which a container may see as the top folder."""
-    top = root / "sys/fs/cgroup" / controller
+def _numbers(root: Path, controller: str, *files: str) -> list[list[int]]:
+    """Read files of this process's cgroup and of each parent, whose limits apply too."""
+    top, found = root / "sys/fs/cgroup" / controller, []
     try:
         for line in (root / "proc/self/cgroup").read_text(errors="replace").splitlines():
             _, controllers, path = line.split(":", 2)
-            if controller in controllers.split(","):
-                own = top / path.lstrip("/")
-                words = ((own if own.is_dir() else top) / file).read_text().split()
-                return [int(each) for each in words if each.isdigit()]
+            # A container may see its own cgroup as the top folder.
+            own = Path(path.lstrip("/") if (top / path.lstrip("/")).is_dir() else "")
+            for group in (own, *own.parents) if controller in controllers.split(",") else ():
+                paths = [top / group / file for file in files]
+                words = " ".join(each.read_text() for each in paths if each.exists()).split()
+                found.append([int(each) for each in words if each.isdigit()])
     except OSError as error:
-        log.debug("no limit is known from %s: %s", file, error)
-    return []
+        log.debug("no limit is known from %s: %s", files[0], error)
+    return found
 
 
 def check_writable(folder: str | Path) -> None:

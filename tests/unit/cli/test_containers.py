@@ -185,6 +185,22 @@ def test_a_port_of_the_image_is_reachable(settings: dict[str, str], host: str) -
     [
         ("0::/", {"cpu.max": "150000 100000", "memory.max": "4096"}, (2, 4096)),
         ("0::/a", {"a/cpu.max": "max 100000", "a/memory.max": "max"}, (0, 0)),
+        (
+            "0::/a/b",
+            {
+                "a/cpu.max": "2 1",
+                "a/b/cpu.max": "3 1",
+                "a/memory.max": "7",
+                "a/b/memory.max": "max",
+            },
+            (2, 7),
+        ),
+        ("0::/a/b", {"a/cpu.max": "3 1", "a/b/cpu.max": "1 1", "c/memory.max": "7"}, (1, 0)),
+        (
+            "4:memory:/a/b",
+            {"memory/a/memory.limit_in_bytes": "7", "memory/a/b/memory.limit_in_bytes": "9" * 19},
+            (0, 7),
+        ),
         ("4:memory:/docker/1", {"memory/memory.limit_in_bytes": "4096"}, (0, 4096)),
         ("3:cpu,cpuacct:/", {"cpu/cpu.cfs_quota_us": "50", "cpu/cpu.cfs_period_us": "100"}, (1, 0)),
         ("3:cpu:/", {"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100"}, (0, 0)),
@@ -193,7 +209,7 @@ def test_a_port_of_the_image_is_reachable(settings: dict[str, str], host: str) -
 def test_limits_are_read(
     tmp_path: Path, groups: str, files: dict[str, str], limits: tuple[int, int]
 ) -> None:
-    """Both versions of cgroups are understood, with and without a limit."""
+    """Both versions of cgroups are understood, with and without a limit, also on a parent."""
     tree = {"proc/self/cgroup": groups} | {f"sys/fs/cgroup/{k}": v for k, v in files.items()}
     for name, text in tree.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
