@@ -326,6 +326,22 @@ def test_no_input_breaks_a_parser_or_a_mail(table: dict[str, str], raw: bytes, t
     )
 
 
+def test_only_a_repeated_mail_has_the_same_id() -> None:
+    """A mailbox that drops duplicates must keep a mail that merely begins with the same alarm."""
+    receiver = AlarmReceiver(type="feishu", url="", sender="a@b", to=("c@d",))
+    other = AlarmReceiver(type="feishu", url="", sender="a@b", to=("e@d",))
+    second = EVENT.model_copy(update={"id": EVENT.id + 1})
+    drafts = [
+        MessageDraft(receiver, [EVENT], NOW_MS + 60_000),
+        MessageDraft(receiver, [EVENT], NOW_MS),
+        MessageDraft(receiver, [EVENT, second], NOW_MS),
+        MessageDraft(other, [EVENT], NOW_MS),
+    ]
+    ids = [email.message_from_bytes(messages.mail_for(each))["message-id"] for each in drafts]
+    assert ids[0] == ids[1]
+    assert len(set(ids)) == 3
+
+
 def test_slack_gets_plain_text_and_is_asked_again_when_busy(tmp_path: Path) -> None:
     """Its control characters are escaped, so a hint cannot mention anybody."""
     with receiving() as hook:

@@ -171,10 +171,13 @@ def mail_for(draft: MessageDraft) -> bytes:
     # text, and so the name could put any character into the header.
     mail["Subject"] = _line(f"{_MARK} {draft.title(first)}{more}").replace("=?", "= ?")
     mail["From"], mail["To"], mail["Date"] = receiver.sender, ", ".join(receiver.to), _time(now_ms)
-    id_ = hashlib.sha256(str(first.id).encode()).hexdigest()[:16]
+    text = "\n\n".join(draft.paragraphs())
+    # Mailboxes drop mails with a known id, so only a repeat of the same mail may share one.
+    content = receiver.to, [(each.id, each.time_ms) for each in entries], text
+    id_ = hashlib.sha256(repr(content).encode()).hexdigest()[:16]
     mail["Message-ID"] = f"<{id_}.{first.time_ms}@{receiver.sender.rpartition('@')[2]}>"
     mail["Auto-Submitted"] = "auto-generated"
-    mail.set_content("\n\n".join(draft.paragraphs()), cte="quoted-printable")
+    mail.set_content(text, cte="quoted-printable")
     return mail.as_bytes()
 
 
