@@ -18,6 +18,7 @@ from typing import cast
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
+from ssgovern.collector.health_checks import HEALTH_CHECK, health_of
 from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.collector.intake import Intake
 from ssgovern.collector.membership import CollectorMembership
@@ -40,6 +41,7 @@ from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server, framed
 from ssgovern.transport.listening import Listening, listen
+from ssgovern.transport.refused_clients import RefusalLog, TurnedAway
 from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.telemetry")
@@ -49,9 +51,13 @@ _SIGNALS: dict[bytes, Signal] = {
     b"/opentelemetry.proto.collector.logs.v1.LogsService/Export": "logs",
     b"/opentelemetry.proto.collector.metrics.v1.MetricsService/Export": "metrics",
 }
+_PROBES = (b"/grpc.health.", b"/AWS.ALB/")
+"""Balancers and clients expect these methods to be unknown, so their refusal is not logged."""
 _UNCHECKED_BYTES_MAX = 64 << 10
 """A connection stops reading after this much, until the tokens of its calls are checked."""
-_PREFIX_BYTES = 5
+_PREFIX_BYTES, _PROBE_BYTES_MAX = 5, 256
+_ONLY_GRPC = "this port speaks only gRPC: send OTLP over HTTP to the collector's HTTP port (4318)"
+_ONLY_TLS = "this port speaks TLS: use https://"
 
 
 class OtlpGrpcPort:
@@ -67,13 +73,15 @@ class OtlpGrpcPort:
         self.intake, self.membership = intake, membership
         self.connections: set[OtlpGrpcConnection] = set()
         self.tasks: dict[GrpcCall, asyncio.Task[None]] = {}
+        self.refusals = RefusalLog("the port for OTLP over gRPC")
         self._listening: Listening | None = None
 
     async def start(self, host: str, port: int, tls: NodeTls | None) -> int:
         """Listen, and return the port. Raises OSError."""
         accept: Callable[[], asyncio.Protocol] = partial(OtlpGrpcConnection, self)
         if tls is not None:
-            accept = TlsListener(lambda: tls.material.http2).accepting(accept, b"")
+            refuse = partial(TurnedAway, reason=_ONLY_TLS)
+            accept = TlsListener(lambda: tls.material.http2).accepting(accept, refuse)
         self._listening = await listen(accept, host, port, backlog=4096)
         return self._listening.address[1]
 
@@ -121,7 +129,6 @@ class OtlpGrpcConnection(asyncio.Protocol):
         if is_short or len(self._port.connections) > telemetry_limits.TELEMETRY_CONNECTIONS_MAX:
             self._port.intake.refuse()
             self.transport.abort()
-        self._flush()
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._timer.cancel()
@@ -160,9 +167,16 @@ class OtlpGrpcConnection(asyncio.Protocol):
         try:
             inputs = self._http2.receive(data)
         except RemoteProtocolError as error:
-            log.debug("closing the gRPC connection of %s: %s", self._sender, error)
-            self.transport.abort()
+            if self._http2.has_preface:
+                self._port.refusals.note(self._sender, error.message, error.code)
+                self._http2.go_away(error.message)
+                self._flush()
+                self.transport.close()
+            else:
+                self._port.refusals.turn_away(self.transport, data, _ONLY_GRPC)
             return
+        if self._http2.has_other_requests:
+            self._port.refusals.note(self._sender, _ONLY_GRPC)
         for call, message in inputs:
             if (arrival := self._arriving.get(call)) and arrival.body is None:
                 arrival.body = message
@@ -193,6 +207,8 @@ class OtlpGrpcConnection(asyncio.Protocol):
             self._http2.send(call, framed(await self._export(call, headers)))
             self._http2.end(call, CallStatus.OK)
         except SsGovernError as error:
+            if not call.path.startswith(_PROBES):
+                self._port.refusals.note(self._sender, error.message, error.code)
             self._http2.end(call, CallStatus(statuses_of(error)[1]), error.message)
         except Exception:
             log.exception("%.200r failed", call.path)
@@ -204,19 +220,23 @@ class OtlpGrpcConnection(asyncio.Protocol):
     async def _export(self, call: GrpcCall, headers: Mapping[bytes, bytes]) -> bytes:
         token = token_in(headers.get(b"authorization", b"").decode("latin-1"))
         try:
-            writable = await self._port.membership.writable(token)
+            signal = _SIGNALS.get(call.path)
+            writable = await self._port.membership.writable(token) if signal else None
         finally:
             self._on_checked()
+        if signal is None and call.path == HEALTH_CHECK.encode():
+            request = await self._message_of(call, _PROBE_BYTES_MAX, lambda _size_bytes: None)
+            return health_of(request, b"opentelemetry.", self._port.membership)
+        if signal is None:
+            raise UnsupportedTypeError("this port receives only OTLP's traces, logs and metrics")
         if self in self._port.connections:
             self._port.membership.senders[self._close] = token
-        if (signal := _SIGNALS.get(call.path)) is None:
-            raise UnsupportedTypeError("this port receives only OTLP's traces, logs and metrics")
         if headers.get(b"grpc-encoding", b"gzip") not in (b"identity", b"gzip", b"deflate"):
             raise UnsupportedTypeError("the compression is not supported: use gzip")
         with self._port.intake.room(signal) as reserve:
             delivery = TelemetryDelivery(
                 signal,
-                await self._message_of(call, reserve),
+                await self._message_of(call, telemetry_limits.TELEMETRY_BODY_BYTES_MAX, reserve),
                 headers.get(NAMESPACE_HEADER.encode(), b"").decode("latin-1") or DEFAULT_NAMESPACE,
                 writable,
                 is_compressed=call.is_compressed,
@@ -224,14 +244,14 @@ class OtlpGrpcConnection(asyncio.Protocol):
             )
             return encoded_response(signal, await self._port.intake.store(delivery))
 
-    async def _message_of(self, call: GrpcCall, reserve: Callable[[int], None]) -> bytes:
+    async def _message_of(self, call: GrpcCall, most: int, reserve: Callable[[int], None]) -> bytes:
         arrival, reserved_bytes = self._arriving[call], 0
         # The call holds a place in the queue, and its sender's machine may vanish.
         until_s = self._loop.time() + limits.HTTP_REQUEST_MS / 1000.0
         while True:
             size_bytes = len(arrival.body or call.input)
             announced_bytes = int.from_bytes(call.input[1:_PREFIX_BYTES]) or size_bytes
-            if announced_bytes > (most := telemetry_limits.TELEMETRY_BODY_BYTES_MAX):
+            if announced_bytes > most:
                 message = f"the message exceeds {most} bytes: send smaller batches"
                 raise LimitExceededError(message, limit=most)
             reserve(size_bytes - reserved_bytes)

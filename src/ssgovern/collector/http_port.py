@@ -44,6 +44,7 @@ from ssgovern.server.api.http.cancellation import ListenerLeft
 from ssgovern.server.api.http.port.proxies import is_of_browser
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import headers_of
+from ssgovern.transport.refused_clients import RefusalLog
 from ssgovern.wire.pb.otlp_views_pb2 import RpcStatusView
 
 log = logging.getLogger("ssgovern.telemetry")
@@ -83,6 +84,7 @@ class CollectorApp:
     ) -> None:
         self._intake = intake
         self._membership = membership
+        self._refusals = RefusalLog("the port for OTLP over HTTP")
         self._queries: dict[str, Callable[[bytes], Awaitable[bytes]]] = {
             QUERY_PATH: federation.answer_json,
             PARTIAL_PATH: federation.partial_json,
@@ -110,6 +112,8 @@ class CollectorApp:
         except ListenerLeft:
             return
         except SsGovernError as error:
+            if scope["method"] == "POST" and path not in self._queries:
+                self._refusals.note(sender, error.message, error.code)
             response = _problem(error) if path in self._queries else _status(error, headers)
         except Exception:
             log.exception("%s %.200s failed", scope["method"], path)

@@ -28,7 +28,7 @@ DATA, HEADERS, _PRIORITY, _RESET, SETTINGS, _PROMISE, _PING, _GOAWAY, WINDOW, _M
 END_STREAM = _ACK = 0x01
 END_HEADERS, _PADDED, _HAS_PRIORITY = 0x04, 0x08, 0x20
 _MAX_STREAMS, _INITIAL_WINDOW, _MAX_HEADER_LIST = 3, 4, 6
-_REFUSED_STREAM = 7
+_PROTOCOL_ERROR, _REFUSED_STREAM = 1, 7
 
 _HEAD = struct.Struct(">IBI")
 """A frame header: the length and the type in one 32-bit word, the flags, and the stream id."""
@@ -45,6 +45,7 @@ _FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
 # header compression (HPACK) has size 0. We do not use that table, and size 0 satisfies any limit
 # that the client sets.
 _RESPONSE_HEADERS = b"\x20\x88" + literal(b"content-type", b"application/grpc")
+_NOT_GRPC = b"\x20" + literal(b":status", b"415")
 
 
 class CallStatus(IntEnum):
@@ -54,6 +55,7 @@ class CallStatus(IntEnum):
     INVALID_ARGUMENT = 3
     NOT_FOUND = 5
     PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
     UNIMPLEMENTED = 12
     INTERNAL = 13
     UNAVAILABLE = 14
@@ -115,7 +117,7 @@ class Http2Server:
 
     A driver that passes `on_call` receives each new call with its headers. It must then end every
     call, limit the size of each call's `input`, and decompress messages. Any other driver passes
-    `message_bytes_max`.
+    `message_bytes_max`, or a `refusal` with which every call ends at once.
     """
 
     def __init__(
@@ -123,14 +125,18 @@ class Http2Server:
         on_call: Callable[[GrpcCall, Mapping[bytes, bytes]], None] | None = None,
         *,
         message_bytes_max: int = 0,
+        refusal: str = "",
     ) -> None:
+        self._refusal = refusal
         self._on_call, self._message_bytes_max = on_call, message_bytes_max
         self.buffered_bytes = 0
         """The total size of incomplete incoming messages and of output held by flow control."""
         self.user_agent = b""
         """The header of the newest call."""
+        self.has_other_requests = False
+        """Whether a request was refused because it is no gRPC call."""
         self._input = b""
-        self._has_preface = False
+        self.has_preface = self._is_leaving = False
         self._decoder = HeaderDecoder()
         self._block: tuple[int, int, bytes] | None = None
         """A header block that is waiting for a CONTINUATION frame: (stream, flags, bytes so far).
@@ -161,13 +167,13 @@ class Http2Server:
     def receive(self, received: bytes) -> list[CallInput]:
         """Consume bytes. Raises RemoteProtocolError, after which the connection is unusable."""
         pending, at = self._input + received, 0
-        if not self._has_preface:
+        if not self.has_preface:
             if not PREFACE.startswith(pending[: len(PREFACE)]):
                 raise RemoteProtocolError("not HTTP/2: this port speaks only gRPC")
-            self._has_preface = len(pending) >= len(PREFACE)
-            at = len(PREFACE) if self._has_preface else 0
+            self.has_preface = len(pending) >= len(PREFACE)
+            at = len(PREFACE) if self.has_preface else 0
         inputs: list[CallInput] = []
-        while self._has_preface and len(pending) - at >= _HEAD.size:
+        while self.has_preface and len(pending) - at >= _HEAD.size:
             first, flags, stream = _HEAD.unpack_from(pending, at)
             if first >> 8 > _FRAME_BYTES_MAX:
                 raise RemoteProtocolError("frame too large")
@@ -210,7 +216,7 @@ class Http2Server:
 
     def _on_headers(self, flags: int, stream: int, block: bytes, inputs: list[CallInput]) -> None:
         if len(block) > limits.GRPC_HEADER_BYTES_MAX:
-            raise RemoteProtocolError("headers too large")
+            raise RemoteProtocolError(f"headers exceed {limits.GRPC_HEADER_BYTES_MAX} bytes")
         if not flags & END_HEADERS:
             self._block = stream, flags, block
             return
@@ -219,12 +225,22 @@ class Http2Server:
             raise RemoteProtocolError("a client's streams have odd numbers")
         if stream > self._last_id:
             self._last_id = stream
-            if len(self._calls) >= limits.GRPC_CALLS_MAX:
+            # After GOAWAY the client may repeat this call elsewhere (RFC 9113, 6.8).
+            if self._is_leaving or len(self._calls) >= limits.GRPC_CALLS_MAX:
                 self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
+                return
+            if not headers.get(b"content-type", b"").startswith(b"application/grpc"):
+                # A gRPC error has the status 200, which any other client takes for success.
+                self._output.append(frame(HEADERS, END_HEADERS | END_STREAM, stream, _NOT_GRPC))
+                if not flags & END_STREAM:
+                    self._output.append(frame(_RESET, 0, stream, bytes(4)))
+                self.has_other_requests = True
                 return
             self._calls[stream] = GrpcCall(stream, headers.get(b":path", b""))
             self.user_agent = headers.get(b"user-agent", b"")
-            if self._on_call is not None:
+            if self._refusal:
+                self.end(self._calls[stream], CallStatus.UNIMPLEMENTED, self._refusal)
+            elif self._on_call is not None:
                 self._on_call(self._calls[stream], headers)
         if flags & END_STREAM and (call := self._calls.get(stream)) is not None:
             self._end_input(call, inputs)
@@ -241,9 +257,11 @@ class Http2Server:
             is_compressed, size = _PREFIX.unpack_from(call.input)
             call.is_compressed = bool(is_compressed)
             if self._on_call is None and (is_compressed or size > self._message_bytes_max):
-                raise RemoteProtocolError(
-                    f"a message is compressed or longer than {self._message_bytes_max} bytes"
-                )
+                status = CallStatus["UNIMPLEMENTED" if is_compressed else "RESOURCE_EXHAUSTED"]
+                why = f"a message is compressed or longer than {self._message_bytes_max} bytes"
+                self.end(call, status, why)
+                self._end_input(call, inputs)
+                return
             end = _PREFIX.size + size
             if len(call.input) < end:
                 break
@@ -332,9 +350,12 @@ class Http2Server:
             call.status, call.reason = status, reason
             self._drain(call)
 
-    def go_away(self) -> None:
-        """Announce that the connection closes."""
-        self._output.append(frame(_GOAWAY, 0, 0, self._last_id.to_bytes(4) + bytes(4)))
+    def go_away(self, fault: str = "") -> None:
+        """Announce that the connection closes, and refuse further calls."""
+        if not self._is_leaving:
+            self._is_leaving = True
+            head = struct.pack(">II", self._last_id, _PROTOCOL_ERROR if fault else 0)
+            self._output.append(frame(_GOAWAY, 0, 0, head + fault.encode()))
 
     def _drain(self, call: GrpcCall) -> None:
         while call.output:

@@ -37,6 +37,8 @@ _ALERT, _HANDSHAKE = 0x15, 0x16
 """The first byte of a TLS alert record and of a TLS handshake record (RFC 8446, 5.1)."""
 
 P = TypeVar("P", bound=asyncio.Protocol)
+PlainAnswer = bytes | Callable[[asyncio.Transport, bytes], object]
+"""The error for a plaintext client, or a function that takes over its socket and first bytes."""
 
 
 class TlsError(ConnectionError):
@@ -104,7 +106,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         on_end: Callable[[TlsStream, TlsError | None], None],
         *,
         name: str | None = None,
-        plain_answer: bytes = b"",
+        plain_answer: PlainAnswer = b"",
         handshake_ms: int = limits.TLS_HANDSHAKE_MS,
         may_begin: Callable[[TlsStream], bool] | None = None,
     ) -> None:
@@ -172,7 +174,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             self._deliver()
         elif self._stage is _Stage.SHAKING:
             if not self._has_received and data[0] not in (_HANDSHAKE, _ALERT):
-                self._on_plain()
+                self._on_plain(data)
                 return
             self._has_received = True
             self._incoming.write(data)
@@ -224,13 +226,20 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         # Application data may have arrived with the end of the handshake.
         self._deliver()
 
-    def _on_plain(self) -> None:
+    def _on_plain(self, first: bytes) -> None:
         if self._is_dialler:
             self._end(TlsError("it does not speak TLS"))
             return
         assert self._raw is not None, "data arrived, so the socket exists"
-        self._raw.write(self._plain_answer)
-        self._end(TlsError("it does not speak TLS, and this port does"))
+        error = TlsError("it does not speak TLS, and this port does")
+        if isinstance(self._plain_answer, bytes):
+            self._raw.write(self._plain_answer)
+            self._end(error)
+        else:
+            self._stage = _Stage.FAILED
+            self._stop_timer()
+            self._on_end(self, error)
+            self._plain_answer(self._raw, first)
 
     def _on_too_slow(self) -> None:
         self._end(TlsError("the TLS handshake took too long"))
@@ -554,7 +563,7 @@ class TlsListener:
         return f"<TlsListener shaking={len(self._handshaking)} failed={self.handshakes_failed}>"
 
     def accepting(
-        self, make: Callable[[], asyncio.Protocol], plain_answer: bytes
+        self, make: Callable[[], asyncio.Protocol], plain_answer: PlainAnswer
     ) -> Callable[[], asyncio.Protocol]:
         """Wrap the protocol factory `make` with TLS.
 

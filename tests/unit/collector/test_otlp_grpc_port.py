@@ -81,6 +81,25 @@ def test_calls_of_any_size_and_compression_are_stored(
     assert serve(tmp_path, use) == (903, ["good"])
 
 
+def test_a_balancer_needs_no_token(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """AWS's balancer expects UNIMPLEMENTED. Other refusals are logged, once for each kind."""
+
+    def use(channel: Any) -> None:
+        check = channel.unary_unary("/grpc.health.v1.Health/Check").future
+        assert check(b"").result() == b"\x08\x02", "it is admitted, but not registered"
+        assert check(b"\n\x05other").code().name == "NOT_FOUND"
+        assert "exceeds 256 bytes" in check(bytes(300)).details()
+        for path in "/AWS.ALB/healthcheck", "/grpc.health.v1.Health/Watch":
+            assert channel.unary_unary(path).future(b"").code().name == "UNIMPLEMENTED"
+        assert not caplog.records
+        for _ in range(3):
+            assert channel.unary_unary(EXPORT).future(b"").code().name == "UNAUTHENTICATED"
+        [line] = caplog.messages
+        assert "such as 127.0.0.1: access control is on and no token was sent" in line
+
+    assert serve(tmp_path, use) == (0, [])
+
+
 def test_a_bad_call_gets_its_status_and_spares_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,6 +13,7 @@ from functools import partial
 
 import grpc
 
+from ssgovern.collector.health_checks import HEALTH_CHECK, health_of
 from ssgovern.collector.ingest.batch import LossName
 from ssgovern.collector.ingest.deliveries import Signal
 from ssgovern.collector.intake import Intake
@@ -25,6 +26,7 @@ from ssgovern.collector.skywalking.registrations import RegistryCopy
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
+    NotFoundError,
     PermissionDeniedError,
     SsGovernError,
     UnauthenticatedError,
@@ -105,11 +107,21 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
         self, handler_call_details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[bytes, bytes] | None:
         """Return the handler of any method of SkyWalking's. Older agents name no package."""
+        if handler_call_details.method == HEALTH_CHECK:
+            return grpc.unary_unary_rpc_method_handler(self._check_health)
         package, _, method = handler_call_details.method.lstrip("/").rpartition(".")
         if package and not package.startswith("skywalking."):
             # An OTLP exporter that has the wrong port must not believe that its data arrived.
             return None
         return grpc.stream_unary_rpc_method_handler(partial(self._serve, self._readers.get(method)))
+
+    async def _check_health(
+        self, request: bytes, context: grpc.aio.ServicerContext[bytes, bytes]
+    ) -> bytes:
+        try:
+            return health_of(request, b"skywalking.", self._membership)
+        except NotFoundError as error:
+            await context.abort(grpc.StatusCode.NOT_FOUND, error.message)
 
     async def _serve(
         self,

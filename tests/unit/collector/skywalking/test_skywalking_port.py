@@ -128,6 +128,23 @@ def deliver(stores: Stores, *streams: Sequence[Any], cluster: Cluster | None = N
     run_clients(run())
 
 
+def test_the_health_check_needs_no_token_and_follows_readiness() -> None:
+    """The port knows the empty name and SkyWalking's services."""
+    cluster: Any = Cluster()
+
+    async def run() -> None:
+        port = SkyWalkingPort(SimpleNamespace(), cluster)  # type: ignore[arg-type]
+        number = await port.start(["127.0.0.1"], 0, None)
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{number}") as channel:
+            check: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
+            for cluster.is_ready, status in (False, b"\x08\x02"), (True, b"\x08\x01"):
+                assert [await check(e) for e in (b"", b"\n\x0fskywalking.v3.A")] == [status] * 2
+            assert (await check(b"\n\x05other").code()).name == "NOT_FOUND"
+        await port.stop()
+
+    run_clients(run())
+
+
 def test_a_trace_with_its_logs_is_found_by_the_printed_id(stores: Stores) -> None:
     """Segments join by their references, and a stream's later log records keep its service."""
     parent = {"trace_id": JAVA_ID, "segment_id": "web.1"}

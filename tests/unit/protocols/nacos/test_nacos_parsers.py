@@ -29,7 +29,7 @@ from ssgovern.protocols.nacos.http.configs import read_listened
 from ssgovern.protocols.nacos.http.routes import ROUTES
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.server.api.foreign.http import json_bytes
-from ssgovern.transport.hpack import HeaderDecoder
+from ssgovern.transport.hpack import HeaderDecoder, literal
 from ssgovern.transport.http2 import (
     DATA,
     PREFACE,
@@ -43,6 +43,7 @@ from ssgovern.wire.pb import model_pb2
 QUICK = settings(max_examples=40, deadline=None)
 NAMES = NacosNames("default")
 REQUEST = [(":method", "POST"), (":scheme", "http"), (":authority", "a"), (":path", "/p")]
+REQUEST += [("content-type", "application/grpc")]
 VALUES = st.recursive(
     st.none()
     | st.booleans()
@@ -153,8 +154,42 @@ def test_calls_and_messages_are_bounded() -> None:
     server.end(inputs[0][0], CallStatus.OK)
     client.send_headers(9_999, REQUEST)
     prefix = b"\0" + (limits.NACOS_MESSAGE_BYTES_MAX + 1).to_bytes(4)
-    with pytest.raises(RemoteProtocolError, match="longer than"):
-        server.receive(client.data_to_send() + frame(DATA, 0, 9_999, prefix))
+    [(call, message)] = server.receive(client.data_to_send() + frame(DATA, 0, 9_999, prefix))
+    assert (call.status, message, server.buffered_bytes) == (CallStatus.RESOURCE_EXHAUSTED, None, 0)
+    assert b"longer than" in server.take_output()
+
+
+def test_no_call_begins_after_goaway() -> None:
+    """The client may repeat such a call elsewhere, while the earlier one is still answered."""
+    client, server = h2.connection.H2Connection(), Http2Server(message_bytes_max=10)
+    client.initiate_connection()
+    sent = []
+    for stream in 1, 3:
+        client.send_headers(stream, REQUEST)
+        client.send_data(stream, framed(b"x"), end_stream=True)
+        sent.append(client.data_to_send())
+    call = server.receive(sent[0])[0][0]
+    server.take_output()
+    server.go_away()
+    assert server.receive(sent[1]) == []
+    server.go_away()
+    goaway, refused = frame(7, 0, 0, (1).to_bytes(4) + bytes(4)), frame(3, 0, 3, (7).to_bytes(4))
+    assert server.take_output() == goaway + refused
+    server.end(call, CallStatus.OK)
+    assert b"grpc-status\x010" in server.take_output()
+
+
+@pytest.mark.parametrize("more", [[], [("content-type", "application/x-protobuf")]])
+def test_a_request_that_is_no_grpc_call_gets_415(more: list[tuple[str, str]]) -> None:
+    """An OTLP/HTTP exporter that speaks HTTP/2 would take gRPC's status 200 for success."""
+    client, server = h2.connection.H2Connection(), Http2Server(message_bytes_max=10)
+    client.initiate_connection()
+    client.send_headers(1, REQUEST[:4] + more)
+    client.send_data(1, framed(b"x"))
+    assert server.receive(client.data_to_send()) == []
+    events = client.receive_data(server.take_output())
+    [response] = (each for each in events if isinstance(each, h2.events.ResponseReceived))
+    assert response.headers == [(b":status", b"415")]
 
 
 @settings(max_examples=sampled(200), deadline=None)
@@ -174,7 +209,9 @@ def test_arbitrary_bytes_raise_only_protocol_errors(
 ) -> None:
     """Frames, header blocks and payloads of any content never crash their parser."""
     server = Http2Server(message_bytes_max=limits.NACOS_MESSAGE_BYTES_MAX)
-    server.receive(PREFACE + frame(1, 4, 1, b"\x84"))
+    server.receive(
+        PREFACE + frame(1, 4, 1, b"\x84" + literal(b"content-type", b"application/grpc"))
+    )
     with suppress(RemoteProtocolError):
         for each in (*(frame(*each) for each in frames), noise):
             for call, _ in server.receive(each):

@@ -34,12 +34,14 @@ from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server
+from ssgovern.transport.refused_clients import RefusalLog
 from ssgovern.transport.tls import TlsListener
 from ssgovern.wire.pb.health_pb2 import RefusedClient
 
 log = logging.getLogger("ssgovern.nacos")
 
 _UNARY, _STREAM = b"/Request/request", b"/BiRequestStream/requestBiStream"
+_ONLY_GRPC = "this port speaks only gRPC: Nacos's HTTP port is usually 1000 below it"
 _QUIET_S = 0.1
 _TOGETHER_MS = 20_000
 """Nodes that became ready within this time of each other have started together."""
@@ -70,6 +72,7 @@ class GrpcPort:
             nacos_limits.NACOS_PATIENCE_MS / 1000.0,
         )
         """Keeps iterations short, because a write or a first read needs several of them."""
+        self.refusals = RefusalLog("the Nacos port for gRPC")
         self.buffered_bytes = 0
         """The total bytes buffered for all connections."""
         self.connections: dict[GrpcConnection, None] = {}
@@ -174,13 +177,12 @@ class GrpcConnection(TcpConnection):
         return f"<GrpcConnection {self._id} calls={len(self._answering)}>"
 
     def on_opened(self, transport: asyncio.Transport) -> None:
-        """Name the connection, and send the HTTP/2 settings."""
+        """Name the connection. Its settings wait until the client has shown its protocol."""
         port = (transport.get_extra_info("peername") or ("?", 0))[1]
         runtime = self._grpc.context.backend.runtime
         self._id = f"{runtime.wall_ms()}_{self.address}_{port}_{runtime.random_bytes(4).hex()}"
         self._grpc.connections[self] = None
         self._grpc.expected[self._id] = self.opened_s
-        self._flush()
 
     def on_closed(self) -> None:
         """End the session."""
@@ -296,6 +298,10 @@ class GrpcConnection(TcpConnection):
                 elif call not in self._answering and call.status is None:
                     self._on_unary(call, message)
         except (RemoteProtocolError, InvalidArgumentError) as error:
+            if self.transport is not None and not self._http2.has_preface:
+                self._grpc.refusals.turn_away(self.transport, data, _ONLY_GRPC)
+                return
+            self._http2.go_away(error.message)
             self.close(error.message)
         self._flush()
 

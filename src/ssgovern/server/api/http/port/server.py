@@ -44,9 +44,11 @@ from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, OPENED_EXTENSION
 from ssgovern.server.api.http.sse import not_now
 from ssgovern.transport.admission import PortGate
 from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.http2 import PREFACE
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.overload import Shortage
 from ssgovern.transport.plain_or_tls import PlainOrTls
+from ssgovern.transport.refused_clients import NO_TLS, TLS_HELLO, RefusalLog
 from ssgovern.transport.tls import TlsListener
 
 log = logging.getLogger("ssgovern.http")
@@ -60,6 +62,7 @@ _OK = 200
 would make browsers give up, whereas after 200 they retry (see `sse.not_now`).
 """
 _NO_ROOM = "this node has reached its connection limit: try again, or ask another node"
+_ONLY_HTTP1 = "this port speaks HTTP/1.1: gRPC and HTTP/2 need the port for gRPC"
 _FORWARDED = b"x-forwarded-for"
 _REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content Too Large"} | {
     431: "Request Header Fields Too Large",
@@ -122,6 +125,7 @@ class HttpServer:
         self._server: Listening | None = None
         self._sweeping: asyncio.TimerHandle | None = None
         self._stopping = False
+        self.refusals = RefusalLog("an HTTP port")
         self.refused = 0
         """The number of connections that were closed for exceeding a limit."""
 
@@ -153,6 +157,7 @@ class HttpServer:
             gate=self._gate,
             is_shared=is_shared,
         )
+        self.refusals.port = f"the HTTP port {self._server.address[1]}"
         self._sweep(loop)
         return self._server.address
 
@@ -353,7 +358,13 @@ class HttpConnection(HttpToolsProtocol):
                     data = self._head_without_offer() + data[offer.args[0] :]
                     continue
             except HttpParserError:
-                self.send_400_response("")
+                if data.startswith(TLS_HELLO):
+                    self._host.refusals.note(self.address, NO_TLS)
+                if self.cycle is None and data.startswith(PREFACE):
+                    self._read_bytes = 0
+                    self._host.refusals.turn_away(self.transport, data, _ONLY_HTTP1)
+                else:
+                    self.send_400_response("")
             return
 
     def _head_without_offer(self) -> bytes:
