@@ -6,6 +6,7 @@ request of spans and one of logs. Every minute it sends the metrics of a JVM wit
 
 import asyncio
 import random
+import re
 import struct
 import time
 from collections import Counter
@@ -25,6 +26,8 @@ from ssgovern.wire.handmade import varint
 
 PERIOD_S, METRICS_PERIOD_S = 5, 60
 SIGNALS = ("traces", "logs", "metrics")
+_OUTCOMES = ("accepted", "counted", "refused")
+_ONLY_COUNTED = re.compile(rb"dropped: \d+ counted-only \(")
 _ROUTES = 20
 _TICK_S = 0.002
 _SERVICES = {"traces": "trace.v1.Trace", "logs": "logs.v1.Logs", "metrics": "metrics.v1.Metrics"}
@@ -114,6 +117,9 @@ class Agents:
         self._start_s, self._rng = start_s, random.Random()
         self._resources = [_field(1, self._resource(each)) for each in self.programs]
         self._spans = [bytearray() for _ in self.programs]
+        self._served = [0] * len(self.programs)
+        self.calls = 0
+        """The calls that programs served, in the requests built so far: their server spans."""
 
     def deploy(self, program: CompanyProgram, version: str) -> None:
         """Let a program report another version from now on."""
@@ -134,6 +140,7 @@ class Agents:
         if signal == "traces":
             self._trace(self.programs[number], now_s)
             content, self._spans[number] = bytes(self._spans[number]), bytearray()
+            self.calls, self._served[number] = self.calls + self._served[number], 0
         elif signal == "logs":
             line = _field(1, b"handled order_id=%d for a customer" % self._rng.getrandbits(23))
             ids = _field(9, self._rng.randbytes(16))
@@ -168,6 +175,7 @@ class Agents:
             head = _SPAN.pack(b"\n\x10", trace, b"\x12\x08", id_, b"9", start_ns, b"A", end_ns)
             rest = _described(kind, name, failed=fault == "errors")
             self._spans[sender] += _field(2, head + parent + rest)
+            self._served[sender] += kind == "server"
             parent, took_ns = _field(4, id_), took_ns * 6 // 10
 
     def due(self, turn: int) -> Iterator[tuple[str, int]]:
@@ -207,15 +215,14 @@ class _HttpExporter(asyncio.Protocol):
         head, is_whole, body = self._input.partition(b"\r\n\r\n")
         if is_whole and len(body) >= int(head.lower().partition(b"content-length:")[2].split()[0]):
             self._input = b""
-            # A body holds an error, or the number of rejected items.
-            self._load.counts["accepted" if head[9:12] == b"200" and not body else "refused"] += 1
+            self._load.on_answer(body, is_ok=head[9:12] == b"200")
             self._idle.append(self)
 
 
 class _GrpcExporter(_HttpExporter):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self._stream, self._decoder, self._partly = -1, HeaderDecoder(), set[int]()
+        self._stream, self._decoder, self._partly = -1, HeaderDecoder(), dict[int, bytes]()
         self._indexed: list[tuple[str, str]] = []
         self.transport.write(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0, b""))
 
@@ -248,11 +255,10 @@ class _GrpcExporter(_HttpExporter):
             kind, flags, stream, payload = rest[3], rest[4], int.from_bytes(rest[5:9]), rest[9:end]
             rest = rest[end:]
             if kind == http2.DATA and len(payload) > 5:
-                self._partly.add(stream)
+                self._partly[stream] = payload[5:]
             elif kind == http2.HEADERS:
                 if status := self._decoder.decode(payload).get(b"grpc-status"):
-                    is_accepted = status == b"0" and stream not in self._partly
-                    self._load.counts["accepted" if is_accepted else "refused"] += 1
+                    self._load.on_answer(self._partly.pop(stream, b""), is_ok=status == b"0")
             elif kind in (http2.SETTINGS, ping := 6) and not flags:
                 self.transport.write(http2.frame(kind, 1, 0, payload if kind == ping else b""))
         self._input = rest
@@ -263,6 +269,9 @@ class AgentLoad:
 
     Like a real agent, each has at most three connections. If all of them wait for an answer, its
     request is left out, and counts as refused.
+
+    `counts` has the requests that were `sent`. Of these, some were `accepted` whole, some were
+    `counted` but not all stored, and some `refused`. It also has the `calls` that all of them held.
     """
 
     def __init__(
@@ -298,14 +307,22 @@ class AgentLoad:
                     turn += 1
                 await asyncio.sleep(_TICK_S)
         counts, until_s = self.counts, time.time() + 10
-        while counts["accepted"] + counts["refused"] < counts["sent"] and time.time() < until_s:
+        while sum(counts[each] for each in _OUTCOMES) < counts["sent"] and time.time() < until_s:
             await asyncio.sleep(0.1)
         for each in self._opened:
             each.transport.abort()
 
+    def on_answer(self, body: bytes, *, is_ok: bool) -> None:
+        """Count an answer. The body of a success is empty, or says why items were rejected."""
+        if is_ok and _ONLY_COUNTED.search(body):
+            self.counts["counted"] += 1
+        else:
+            self.counts["accepted" if is_ok and not body else "refused"] += 1
+
     def _send(self, tasks: asyncio.TaskGroup, signal: str, number: int, now_s: float) -> None:
         self.counts["sent"] += 1
-        body = self._agents.body(signal, number, now_s)
+        calls, body = self._agents.calls, self._agents.body(signal, number, now_s)
+        self.counts["calls"] += self._agents.calls - calls
         if self._idle[number]:
             self._idle[number].pop().send(signal, body)
         elif self.connections[number] == len(SIGNALS):
