@@ -110,7 +110,7 @@ class Stores:
         **settings: Any,
     ) -> None:
         directory.mkdir(exist_ok=True)
-        self.now_ms = now_ms
+        self.now_ms, self.started_ms = now_ms, 0
         self.free_bytes = 1 << 40
         chosen = TelemetrySettings.model_construct(**settings)
         self.writer = TelemetryWriter(
@@ -142,7 +142,8 @@ class Stores:
         scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
         state = CollectorState(
             **dict.fromkeys(("id", "version", "http_address", "grpc_address", "problem"), ""),
-            **dict.fromkeys(("started_ms", "queued_bytes", "disk_bytes", "resident_bytes"), 0),
+            **dict.fromkeys(("queued_bytes", "disk_bytes", "resident_bytes"), 0),
+            started_ms=self.started_ms,
             oldest_record_ms=0,
             stored={},
             losses=[],

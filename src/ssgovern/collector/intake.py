@@ -1,7 +1,8 @@
 """The bounded queue between a collector's ports and its writer thread.
 
 A full queue refuses requests with a retryable error. As the queue fills, OTLP requests are refused
-first, to leave room for the SDK's reports, which hold the exact counts of calls.
+first, to leave room for the SDK's reports, which hold the exact counts of calls. If the overload
+lasts, the writer is told to count ordinary records without storing them.
 
 Under load, the intake waits for more requests and commits them together ("gathering"). Large
 commits need fewer disk writes, which helps a node that runs on the same machine.
@@ -10,6 +11,7 @@ commits need fewer disk writes, which helps a node that runs on the same machine
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
@@ -18,8 +20,11 @@ from contextlib import contextmanager, suppress
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.collector.ingest.batch import LossName
 from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
+from ssgovern.collector.overload import OverloadGauge
 from ssgovern.collector.writer import Stored, TelemetryWriter
-from ssgovern.errors import OverloadedError, SsGovernError
+from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
+
+log = logging.getLogger("ssgovern.telemetry")
 
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
@@ -37,6 +42,8 @@ _GATHER_PAUSE_S = 1.0
 """Under load, the collector delays a commit to gather enough requests for one of DuckDB's row
 groups. If the requests stop arriving, it does not try gathering again for this long.
 """
+_Queued = tuple[TelemetryDelivery, "asyncio.Future[Stored | SsGovernError]", float]
+"""A request, its outcome, and the time of its arrival."""
 
 
 class Intake:
@@ -50,9 +57,8 @@ class Intake:
         self._writer = writer
         self._thread = thread
         self._wall_ms = wall_ms
-        self._queue: deque[tuple[TelemetryDelivery, asyncio.Future[Stored | SsGovernError]]] = (
-            deque()
-        )
+        self._queue: deque[_Queued] = deque()
+        self._gauge, self._has_refused = OverloadGauge(), False
         self._arrived = asyncio.Event()
         self._requests = 0
         self._awaited = 0.0
@@ -91,9 +97,11 @@ class Intake:
 
     async def store(self, delivery: TelemetryDelivery) -> Stored:
         """Store a request; call this inside its `room` block. Raises if it was not stored."""
-        future: asyncio.Future[Stored | SsGovernError] = asyncio.get_running_loop().create_future()
-        entry = delivery, future
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[Stored | SsGovernError] = loop.create_future()
+        entry = delivery, future, loop.time()
         self._queue.append(entry)
+        self._note_delay(entry[2] - self._queue[0][2])
         if self._has_enough():
             self._arrived.set()
         try:
@@ -105,6 +113,8 @@ class Intake:
                 self._queue.remove(entry)
             raise
         if isinstance(outcome, SsGovernError):
+            if isinstance(outcome, UnavailableError):
+                self._writer.gaps.add(self._wall_ms())
             raise outcome
         return outcome
 
@@ -116,13 +126,33 @@ class Intake:
         """Count items that never reached the writer."""
         if count:
             self._losses[name] += count
+            self._has_refused |= name.why == "overload"
+            if name.why in ("overload", "unstored"):
+                self._writer.gaps.add(self._wall_ms())
+
+    def _note_delay(self, delay_s: float) -> None:
+        if delay_s >= limits.TELEMETRY_LATE_S:
+            self._writer.gaps.add(self._wall_ms(), round(1000 * delay_s))
+
+    def _gauge_load(self, now_s: float) -> None:
+        waited_s = now_s - self._queue[0][2] if self._queue else 0.0
+        self._gauge.on_round(now_s, waited_s, has_refused=self._has_refused)
+        self._has_refused = False
+        if self._gauge.is_lasting and not self._writer.is_shedding:
+            log.warning("overloaded: ordinary spans and log lines are counted, but not stored")
+        elif self._writer.is_shedding and not self._gauge.is_lasting:
+            log.info("ordinary spans and log lines are stored again")
+        self._writer.is_shedding = self._gauge.is_lasting
 
     async def run(self) -> None:
         """Hand requests to the writer until cancelled."""
         loop = asyncio.get_running_loop()
-        maintain_at_s = 0.0
+        maintain_at_s, began_s = 0.0, loop.time()
         while True:
+            # While the whole process stands still, requests wait in its sockets and time out.
+            self._note_delay(loop.time() - began_s)
             began_s = loop.time()
+            self._gauge_load(began_s)
             if began_s >= maintain_at_s:
                 losses, self._losses = self._losses, Counter()
                 await loop.run_in_executor(self._thread, self._maintain, losses)
@@ -182,11 +212,11 @@ class Intake:
             # Small requests of one kind are decoded faster in a row, from the processor's caches.
             taken.sort(key=lambda each: each[0].signal, reverse=True)
         outcomes = await asyncio.get_running_loop().run_in_executor(
-            self._thread, self._writer.write, [each for each, _ in taken], self._wall_ms()
+            self._thread, self._writer.write, [each[0] for each in taken], self._wall_ms()
         )
-        for (_, future), outcome in zip(taken, outcomes, strict=False):
+        for (_, future, _), outcome in zip(taken, outcomes, strict=False):
             if not future.done():
                 future.set_result(outcome)
         left = [each for each in taken[len(outcomes) :] if not each[1].done()]
-        self._queue.extendleft(reversed(left))
+        self._queue.extendleft(sorted(left, key=lambda each: each[2], reverse=True))
         return len(outcomes), self._stored_records() - records_before

@@ -42,6 +42,7 @@ def merged(
         if isinstance(query, queries.VersionsQuery):
             fields = version_fields(calls, [e for each in partials for e in each.routes], query)
             fields["signs"] = [each for partial in partials for each in partial.signs]
+            fields["gaps"] = [e for partial in partials for e in partial.gaps if e[1] > since_ms]
         else:
             fields = _of_calls(query, calls)
     elif isinstance(query, queries.SignsQuery):

@@ -65,6 +65,7 @@ class PartialAnswer(BaseModel):
     """The time of the earliest call that this collector has ever stored."""
     signs: list[SignCount] = []
     routes: list[RouteTally] = []
+    gaps: list[tuple[int, int]] = []
     samples: list[SampleTally] = []
     metrics: list[MetricTally] = []
     meanings: dict[int, int] = {}
@@ -120,6 +121,8 @@ def _read(
             if isinstance(query, queries.VersionsQuery):
                 partial.signs = read_signs(counts, scope, query)
                 partial.routes = read_routes(counts, scope, query)
+                # A collector does not know what it refused or missed before it started.
+                partial.gaps = [(0, state.started_ms), *writer.gaps.periods]
         case queries.SignsQuery():
             partial.signs = read_signs(counts, scope, query)
         case queries.SamplesQuery():

@@ -5,6 +5,7 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from ssgovern.collector.ingest.deliveries import RESPONSES, Signal
+from ssgovern.collector.ingest.ordinary import COUNTED_ONLY
 from ssgovern.collector.writer import Stored
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReceipt
@@ -16,7 +17,7 @@ _STATUSES = {
     ErrorCode.UNAUTHENTICATED: (401, 16),
     ErrorCode.PERMISSION_DENIED: (403, 7),
     ErrorCode.NOT_FOUND: (404, 5),
-    ErrorCode.LIMIT_EXCEEDED: (413, 3),
+    ErrorCode.LIMIT_EXCEEDED: (413, 8),
     ErrorCode.UNSUPPORTED_TYPE: (415, 12),
 }
 _RETRY = (503, 14)
@@ -29,6 +30,8 @@ def response_of(signal: Signal, stored: Stored) -> Message:
         return TelemetryReceipt(is_repeat=stored.is_repeat, dropped=dropped)
     kind, field = RESPONSES[signal]
     why = ", ".join(f"{count} {reason}" for reason, count in sorted(stored.dropped.items()))
+    if COUNTED_ONLY in stored.dropped:
+        why += " (the collector is overloaded, so it counts ordinary records without storing them)"
     partial = {field: dropped, "error_message": f"dropped: {why}"} if dropped else None
     response: Message = kind(partial_success=partial)
     return response

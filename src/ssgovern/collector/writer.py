@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.gaps import CountGaps
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.collector.forwarding import ForwardedRequest, OtlpForwarder
@@ -27,6 +28,7 @@ from ssgovern.collector.ingest.deliveries import (
     read_delivery,
 )
 from ssgovern.collector.ingest.logs import ArrivalOrder
+from ssgovern.collector.ingest.ordinary import drop_ordinary
 from ssgovern.collector.store.counts import CountStore
 from ssgovern.collector.store.levels import DAY_S, HOUR_S
 from ssgovern.collector.store.metrics import MetricStore
@@ -42,6 +44,7 @@ _REMEDIES = {
     "collector-limit": "metrics have too many series: raise telemetry.metrics_series",
 }
 """The losses that a limit of the whole collector causes."""
+_SHEDDING = "ordinary spans and log lines are counted, but not stored: add a collector"
 
 
 class Stored(NamedTuple):
@@ -80,6 +83,10 @@ class TelemetryWriter:
         """
         self._problems = {"counts": "", "spans and logs": "", "metrics": ""}
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples", "metrics"), 0)
+        self.is_shedding = False
+        """Whether ordinary spans and log lines are only counted. Set it between two writes."""
+        self.gaps = CountGaps()
+        """When requests were refused or late. Only the event loop adds to it."""
         self.disk_bytes = 0
         self._maintained_s = 0
         self._dropped_s: dict[str, int] = {}
@@ -95,6 +102,7 @@ class TelemetryWriter:
         """The current problem with storing or forwarding; empty if there is none."""
         problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
         problems["limits"] = "; ".join(_REMEDIES[each] for each in self._dropped_s)
+        problems["overload"] = _SHEDDING if self.is_shedding else ""
         return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
 
     def note_refused(self, why: str, count: int = 1) -> None:
@@ -117,13 +125,15 @@ class TelemetryWriter:
         decoded: list[TelemetryBatch | SsGovernError] = []
         onward: dict[int, list[ForwardedRequest]] = {}
         size_bytes = rows = 0
+        # The forwarder may need a row for every line, because it passes on all that is accepted.
+        skips = self.is_shedding and self._forwarder is None
         for delivery in deliveries:
             if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
                 break
             try:
                 body = plain_body(delivery)
                 size_bytes += len(body)
-                body, batch = read_delivery(delivery, body, self.book, now_ms)
+                body, batch = read_delivery(delivery, body, self.book, now_ms, skips=skips)
                 decoded.append(batch)
                 rows += batch.items
                 if self._forwarder is not None:
@@ -185,12 +195,15 @@ class TelemetryWriter:
         self._note("counts", "")
 
     def _write_records(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
+        for batch in batches:
+            if batch.simultaneous:
+                self._arrivals.apply(batch)
+            if self.is_shedding:
+                drop_ordinary(batch, 1000 * self._settings.slow_ms)
         if not any(batch.spans or batch.logs for batch in batches):
             return
         try:
             self._check_space(self._settings.free_bytes)
-            for batch in (each for each in batches if each.simultaneous):
-                self._arrivals.apply(batch)
             self.records.write(batches, now_s)
         except SsGovernError as error:
             self._note("spans and logs", error.message)

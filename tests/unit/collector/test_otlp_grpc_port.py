@@ -115,7 +115,7 @@ def test_a_bad_call_gets_its_status_and_spares_the_others(
         export, unknown = channel.unary_unary(EXPORT).future, [("authorization", "Bearer old")]
         check(export(bytes(2 << 20), metadata=unknown), "UNAUTHENTICATED", REFUSAL)
         check(export(b"junk", **GOOD), "INVALID_ARGUMENT", "not a valid")
-        check(export(bytes(4 << 20), **GOOD), "INVALID_ARGUMENT", "smaller batches")
+        check(export(bytes(4 << 20), **GOOD), "RESOURCE_EXHAUSTED", "smaller batches")
         check(export(bytes(2 << 20), **GOOD), "UNAVAILABLE", "queue is full")
         check(channel.unary_unary("/a/b").future(b"", **GOOD), "UNIMPLEMENTED", "only OTLP")
         check(

@@ -211,6 +211,9 @@ class VersionCounts(CallSeriesList):
 
     signs: list[SignCount]
     routes: list[RouteCount]
+    gaps: list[tuple[int, int]] = Field(
+        default=[], description="since_ms and until_ms of each time whose counts may be incomplete"
+    )
 
 
 class OutcomeList(TelemetryAnswer):
@@ -469,6 +472,7 @@ class TelemetryLoss(TelemetryBody):
     what: str = Field(description="calls, spans, logs, samples, intervals or requests")
     why: str = Field(
         description="dropped: sender, storage, invalid, denied, cardinality, ignored; "
+        "counted but not stored, under lasting overload: counted-only; "
         "accepted but not forwarded: unforwarded; "
         "refused, so the sender may retry: overload, unstored; "
         "kept but altered: cut, clock, merged"

@@ -10,6 +10,12 @@ may use only three quarters of it.
 """
 TELEMETRY_REQUESTS_MAX = 16_384
 """The requests that may wait. This lets 5,000 agents outlast a stall of the disk of 5 s."""
+TELEMETRY_STRAIN_WAIT_S = 1.5
+"""A collector is strained while a request has waited this long, or while it refuses requests."""
+TELEMETRY_STRAIN_S, TELEMETRY_CALM_S = 3, 30
+"""After so long a strain it only counts ordinary records, until it has been calm for so long."""
+TELEMETRY_LATE_S = 6
+"""If requests wait this long, their counts may miss the judge of rollouts, as refused ones do."""
 TELEMETRY_CONNECTIONS_MAX = 80_000
 """The connections of one port. An agent may have one for each of its three signals."""
 TELEMETRY_ITEMS_MAX = 200_000

@@ -160,6 +160,8 @@ class TelemetryBatch:
     writable: Reach | None = None
     machine_of: Callable[[str], str] = str
     """Returns the sender's machine, given the name in its resource, which may be empty."""
+    skips_ordinary: bool = False
+    """Whether lines that are certainly ordinary need no rows, because they are only counted."""
     receipt: tuple[bytes, int] | None = None
     """Identifies the request, so that the collector notices if it is sent again.
 
@@ -168,6 +170,8 @@ class TelemetryBatch:
     emitters: dict[int, Emitter] = field(default_factory=dict)
     spans: SpanTable = field(default_factory=SpanTable)
     logs: list[LogRow] = field(default_factory=list)
+    counted_lines: list[tuple[int, int]] = field(default_factory=list)
+    """The time_us and emitter of each log line that is counted, but not stored."""
     simultaneous: list[range] = field(default_factory=list)
     """The positions in `logs` of each OTLP resource whose lines all have the same time."""
     calls: dict[CallKey, CallHistogram] = field(default_factory=dict)
@@ -201,6 +205,7 @@ class TelemetryBatch:
         return (
             len(self.spans)
             + len(self.logs)
+            + len(self.counted_lines)
             + sum(map(len, self.calls.values()))
             + len(self.samples)
             + len(self.metrics)

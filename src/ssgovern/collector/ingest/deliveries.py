@@ -72,28 +72,30 @@ def plain_body(delivery: TelemetryDelivery) -> bytes:
 
 
 def read_delivery(
-    delivery: TelemetryDelivery, body: bytes, book: AddressBook, now_ms: int
+    delivery: TelemetryDelivery, body: bytes, book: AddressBook, now_ms: int, *, skips: bool = False
 ) -> tuple[bytes, TelemetryBatch]:
     """Like `batch_of`, but repair texts that are not UTF-8; also return the body that was read."""
     try:
-        return body, batch_of(delivery, body, book, now_ms)
+        return body, batch_of(delivery, body, book, now_ms, skips=skips)
     except InvalidArgumentError:
         kind = _REQUESTS.get(delivery.signal)
         if kind is None or (repaired := with_valid_texts(kind, body)) == body:
             raise
-    return repaired, batch_of(delivery, repaired, book, now_ms)
+    return repaired, batch_of(delivery, repaired, book, now_ms, skips=skips)
 
 
 def batch_of(
-    delivery: TelemetryDelivery, body: bytes, book: AddressBook, now_ms: int
+    delivery: TelemetryDelivery, body: bytes, book: AddressBook, now_ms: int, *, skips: bool = False
 ) -> TelemetryBatch:
-    """Return the rows of a request, given its `plain_body`.
+    """Return the rows of a request, given its `plain_body`. `skips` sets `skips_ordinary`.
 
     Raises InvalidArgumentError, LimitExceededError, or PermissionDeniedError if the sender may
     write none of it.
     """
     check_namespace(delivery.namespace)
-    batch = TelemetryBatch(now_ms, delivery.writable, partial(book.machine_at, delivery.sender))
+    batch = TelemetryBatch(
+        now_ms, delivery.writable, partial(book.machine_at, delivery.sender), skips
+    )
     match delivery.signal:
         case "traces":
             read_spans(body, delivery.namespace, batch, book)

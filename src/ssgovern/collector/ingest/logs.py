@@ -29,6 +29,7 @@ from ssgovern.collector.ingest.batch import (
     short,
 )
 from ssgovern.collector.ingest.instance_names import under_registered_id
+from ssgovern.collector.ingest.ordinary import is_sampled
 from ssgovern.sdk.telemetry import log_text
 from ssgovern.wire.codec import decode
 
@@ -42,6 +43,8 @@ _RANK_SHIFT = 40
 _RECENT_TIMES_MAX = 8_192
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 """Searches rely on this form of the attributes: `{"name": "value", "other": "value"}`."""
+_Timed = tuple[int, int, dict[str, str], LogRecord]
+"""An OTLP record after its time, its observed time, and its logger as an attribute."""
 
 
 class LogFields(NamedTuple):
@@ -134,8 +137,10 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
         records.sort(key=itemgetter(0, 1))
         first_us, last_us = records[0][0] // 1000, records[-1][0] // 1000
         is_timed = is_timed and first_us > 0
+        if batch.skips_ordinary:
+            records = _without_ordinary(records, emitter_id, batch)
         if first_us == last_us:
-            batch.simultaneous.append(range(len(batch.logs), len(batch.logs) + count))
+            batch.simultaneous.append(range(len(batch.logs), len(batch.logs) + len(records)))
         for time_ns, seen_ns, logger, record in records:
             batch.check_attributes(len(pairs := record.attributes))
             attributes = logger | texts_of(pairs[:], batch.check_attributes)
@@ -158,6 +163,24 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
     if is_timed:
         # Only a retry repeats the same lines with the same times.
         batch.receipt = digest[:16], 0
+
+
+def _without_ordinary(
+    records: list[_Timed], emitter_id: int, batch: TelemetryBatch
+) -> list[_Timed]:
+    """Count the records whose level and trace show that they are ordinary; return the others."""
+    # A line without a level may turn out to be an error.
+    doubtful = {e.trace_id for *_, e in records if not 0 < e.severity_number < log_text.ERROR}
+    emitter, kept = batch.emitters[emitter_id], []
+    for each in records:
+        trace = each[3].trace_id
+        is_wanted = len(trace) == 16 and (trace in doubtful or is_sampled(*TRACE_ID.unpack(trace)))
+        if is_wanted or not 0 < each[3].severity_number < log_text.WARNING:
+            kept.append(each)
+        else:
+            time_us = batch.time_us(emitter, "logs", each[0] // 1000 or batch.now_ms * 1000)
+            batch.counted_lines.append((time_us, emitter_id))
+    return kept
 
 
 class ArrivalOrder:

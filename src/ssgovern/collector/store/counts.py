@@ -153,6 +153,7 @@ def _signs_of(batches: Sequence[TelemetryBatch]) -> dict[SignKey, int]:
         for key, count in batch.signs.items():
             signs[key] += count
     lines = Counter((row[0] // (INTERVAL_S * 10**6), row[5]) for e in batches for row in e.logs)
+    lines.update((at // (INTERVAL_S * 10**6), id_) for e in batches for at, id_ in e.counted_lines)
     for (interval, emitter_id), count in lines.items():
         sender = emitters[emitter_id]
         instance = sender.namespace, sender.service, sender.served_as, sender.version

@@ -276,6 +276,10 @@ _TEXTS = {
     "why_overload": Text(
         "Refused, because the queue was full: add a collector", "队列已满而被拒绝：请增加采集器"
     ),
+    "why_counted-only": Text(
+        "Counted, but not stored, because of lasting overload: add a collector",
+        "持续过载，只计数而未存储：请增加采集器",
+    ),
     "why_unstored": Text(
         "Refused, because nothing could be written: see the collector's log",
         "无法写入而被拒绝：请查看采集器日志",
