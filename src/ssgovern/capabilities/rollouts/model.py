@@ -221,6 +221,8 @@ class Rollout(Record):
     until_ms: int = Field(default=0, description="when callers fall back, unless it is renewed")
     shifted_ms: int = Field(default=0, description="when the share last changed")
     step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
+    gaps_ms: int = Field(default=0, description="how much of the time since has incomplete counts")
+    is_in_gap: bool = Field(default=False, description="whether the last judged interval has")
     needed: int = Field(default=0, description="fewer healthy new instances are a strike")
     stuck: int = Field(default=0, description="the calls that waited at a strike for silence")
     needs_winner: bool = Field(default=True, description="keep the loser while it alone is healthy")

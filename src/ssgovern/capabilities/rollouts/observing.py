@@ -390,10 +390,15 @@ def intervals_of(
         return Calls(total, failed, latencies, None if counted.signs is None else most)
 
     routes = _routes(rollout, roster, counted)
-    return [
-        Interval(e, calls((e, True)), calls((e, False)), None if routes is None else routes[e])
-        for e in starts_ms
-    ]
+
+    def interval(start_ms: int) -> Interval:
+        end_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
+        ends_ms = (until for since, until in counted.gaps if since < end_ms and until > start_ms)
+        sides = calls((start_ms, True)), calls((start_ms, False))
+        by_route = None if routes is None else routes[start_ms]
+        return Interval(start_ms, *sides, by_route, gap_until_ms=max(ends_ms, default=0))
+
+    return [*map(interval, starts_ms)]
 
 
 def _is_new_version(rollout: Rollout, version: str) -> bool | None:

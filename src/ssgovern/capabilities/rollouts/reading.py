@@ -24,6 +24,7 @@ from ssgovern.capabilities.telemetry.answers import (
     TelemetryAnswer,
     VersionCounts,
 )
+from ssgovern.capabilities.telemetry.gaps import CountGaps
 from ssgovern.capabilities.telemetry.queries import (
     NO_SUCH_QUERY,
     CallSeriesQuery,
@@ -49,6 +50,8 @@ class Counted(NamedTuple):
     series: Sequence[CallsOverTime]
     signs: Sequence[SignCount] | None
     routes: Sequence[RouteCount] | None
+    gaps: Sequence[tuple[int, int]] = ()
+    """The periods in which a collector refused requests or was missing."""
 
 
 @dataclass(slots=True)
@@ -77,6 +80,9 @@ class CountReader:
         self._cluster = cluster
         self._wall_ms = wall_ms
         self._shared: dict[str, _Shared] = {}
+        self._gaps = CountGaps()
+        self._missing_ms = 0
+        """Since when a collector has not answered; 0 if all answered the last query."""
 
     async def counts(self, namespace: str, service: str, since_ms: int, until_ms: int) -> Counted:
         """Return a service's counts in a range. They may include other intervals."""
@@ -88,11 +94,12 @@ class CountReader:
         if found is None:
             signs = await self.if_known(SignsQuery.model_validate(scope | {"service": service}))
             series = await self.series(namespace, service, since_ms, until_ms)
-            return Counted(series, None if signs is None else signs.signs, None)
+            return Counted(series, None if signs is None else signs.signs, None, self._gaps.periods)
         return Counted(
             [each for each in found.series if each.service == service],
             [each for each in found.signs if each.service == service],
             [each for each in found.routes if each.service == service],
+            [*found.gaps, *self._gaps.periods],
         )
 
     async def series(
@@ -149,11 +156,17 @@ class CountReader:
         """Return None if a collector is too old, since the others' counts would be one-sided."""
         try:
             found = await self._telemetry.ask(self._cluster, query, None)
+            for each in found.missing:
+                if NO_SUCH_QUERY not in each.reason:
+                    raise UnavailableError(f"the collector {each.id} does not answer")
         except UnsupportedTypeError:
             return None
-        for each in found.missing:
-            if NO_SUCH_QUERY not in each.reason:
-                raise UnavailableError(f"the collector {each.id} does not answer")
+        except UnavailableError:
+            self._missing_ms = self._missing_ms or self._wall_ms()
+            raise
+        if self._missing_ms:
+            self._gaps.add(self._wall_ms(), self._wall_ms() - self._missing_ms)
+            self._missing_ms = 0
         if isinstance(found, CallSeriesList) and found.step_ms != limits.ROLLOUT_INTERVAL_MS:
             raise UnavailableError(f"the collector counts in steps of {found.step_ms} ms")
         return None if found.missing else found

@@ -187,6 +187,11 @@ _LACKS = {
         "发布期间出现了严重告警：{detail}。告警结束之前，发布会停在这一步。"
         "要立即继续，请执行 `ss-govern rollout promote`",
     ),
+    "gaps": Text(
+        "a collector refused requests or was missing, so that time does not count towards the "
+        "step. See `ss-govern telemetry status`",
+        "有采集器拒绝过请求或曾经缺席，那段时间不计入这一步。请查看 `ss-govern telemetry status`",
+    ),
     "warming": Text(
         "{new} is slow, but may be warming up, so the step waits to see whether it gets faster",
         "{new} 较慢，但可能正在预热，这一步会继续观察它是否变快",

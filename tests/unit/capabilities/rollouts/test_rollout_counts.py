@@ -20,8 +20,10 @@ from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observing import Roster, TelemetryObserver
 from ssgovern.capabilities.rollouts.reading import CountReader
+from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.queries import QUERIES, SignsQuery, VersionsQuery
 from ssgovern.collector.federation import parse_question
+from ssgovern.errors import UnavailableError
 from ssgovern.gateway.reporting.counting import routes_by_cluster
 from ssgovern.gateway.reporting.statistics import growth, read_totals
 from ssgovern.wire.pb import telemetry_pb2 as pb
@@ -67,7 +69,7 @@ def test_every_sign_reaches_its_version_once(stores: Stores) -> None:
     ]
     logs = [pb.ReportedLog(time_us=1000 * AT_MS, severity=each) for each in (13, 17, 21)]
     stores.send("report", report("orders", instance="b#7", version="v2", calls=own, logs=logs))
-    _, new, old, _, _ = judged(stores)
+    _, new, old, *_ = judged(stores)
     assert (new.total, old.total, old.signs) == (7, 50, {})
     of_callers = {"4xx": 7, "ejected": 1, "waiting": 4}
     assert new.signs == {**of_callers, "dependencies": 6, "error-logs": 2, "logs": 3}
@@ -95,7 +97,7 @@ def test_lanes_and_copies_take_no_part(stores: Stores) -> None:
 def test_a_cohort_has_the_signs_of_its_instances(stores: Stores) -> None:
     listed = [Instance(name, name, 80) for name in "ab"]
     stores.send("report", report("web", attempts=[made(5, "a", "", 4), made(6, "b", "")]))
-    _, new, old, _, _ = judged(
+    _, new, old, *_ = judged(
         stores, *listed, plan=RolloutPlan(config="x"), cohort=["a"], percent=50
     )
     assert (new.total, new.signs, old.total, old.signs) == (5, {"4xx": 5}, 6, {})
@@ -106,7 +108,7 @@ def test_an_older_collector_still_gives_the_calls(
 ) -> None:
     monkeypatch.delitem(QUERIES, VersionsQuery.kind)
     stores.send("report", report("web", attempts=[made(5, "b", "v2", 5)]))
-    _, new, _, routes, _ = judged(stores)
+    _, new, _, routes, *_ = judged(stores)
     assert (new.total, new.failed, new.signs, routes) == (5, 5, {}, None)
     monkeypatch.delitem(QUERIES, SignsQuery.kind)
     new = judged(stores).new
@@ -144,7 +146,7 @@ def test_spans_count_304_as_a_success_and_a_message_as_a_job(stores: Stores) -> 
     ]
     job = span(5, {"messaging.system": "kafka", "messaging.destination": "mail"}, at_ms=AT_MS)
     stores.send("traces", spans_of("orders", *served, job, resource={"service.version": "v2"}))
-    _, new, _, routes, _ = judged(stores)
+    _, new, _, routes, *_ = judged(stores)
     assert (new.total, new.count("3xx"), new.count("jobs")) == (4, 1, 1)
     assert {key: each.new.count("3xx") for key, each in (routes or {}).items()} == {
         "/": 1,
@@ -171,9 +173,9 @@ def test_what_a_proxy_has_apportioned_is_not_judged(stores: Stores, fields: Any)
     listed = [Instance(name, name, 80) for name in "ab"]
     attempts = [made(50, "a", "v1"), made(3, "b", "v2", 4), made(2, "b", "v2", 5)]
     stores.send("report", report("gateway", calls=[on("/x", 3, "v2", 4)], attempts=attempts))
-    _, new, _, routes, _ = judged(stores, *listed, **fields)
+    _, new, _, routes, *_ = judged(stores, *listed, **fields)
     assert (new.total, new.failed, new.signs, new.latencies, routes) == (5, 2, {}, {}, {})
-    _, new, _, routes, _ = judged(stores, *listed)
+    _, new, _, routes, *_ = judged(stores, *listed)
     assert (new.count("4xx"), list(routes or ())) == (3, ["/x"])
 
 
@@ -253,3 +255,37 @@ def test_a_version_that_only_spans_name_is_a_deployment(stores: Stores) -> None:
         ["v1"],
         AT_MS,
     )
+
+
+@pytest.mark.parametrize(
+    ("refused_ms", "is_marked"), [(-1, False), (1, True), (19_999, True), (20_000, False)]
+)
+def test_a_refusal_marks_the_intervals_whose_counts_it_may_have_held(
+    stores: Stores, refused_ms: int, is_marked: bool
+) -> None:
+    stores.writer.gaps.add(AT_MS + refused_ms)
+    assert bool(judged(stores).gap_until_ms) == is_marked
+
+
+def test_the_time_before_any_collector_started_is_a_gap(stores: Stores, tmp_path: Path) -> None:
+    query = VersionsQuery(services="orders", by="instance", since="1m")
+    with closing(Stores(tmp_path / "restarted")) as restarted:
+        assert stores.ask(query, restarted).gaps == []
+        restarted.started_ms = AT_MS
+        assert stores.ask(query, restarted).gaps == [(0, AT_MS)]
+
+
+def test_the_time_in_which_a_collector_was_missing_is_a_gap(stores: Stores) -> None:
+    """It may have been cut off from its senders too, without knowing that."""
+    now_ms, missing = NOW_MS - 40_000, [MissingCollector(id="b", reason="cut off")]
+
+    async def ask(_cluster: object, query: Any, _reach: object) -> Any:
+        return stores.ask(query).model_copy(update={"missing": missing})
+
+    reader = CountReader(SimpleNamespace(ask=ask), None, lambda: now_ms)  # type: ignore[arg-type]
+    with pytest.raises(UnavailableError, match="collector b"):
+        asyncio.run(reader.counts("default", "orders", NOW_MS - 90_000, now_ms))
+    missing.clear()
+    for now_ms in (NOW_MS - 10_000, NOW_MS):
+        counted = asyncio.run(reader.counts("default", "orders", NOW_MS - 90_000, now_ms))
+        assert counted.gaps == [(NOW_MS - 50_000, NOW_MS - 10_000)]

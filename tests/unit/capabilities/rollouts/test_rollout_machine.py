@@ -15,6 +15,8 @@ import pytest
 from ssgovern import Instance
 from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import observing, wording
+from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
+from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.judging import baseline, callers, verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
@@ -31,6 +33,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     TrackedAlarm,
 )
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.rules.language.matching import compile_labels, labels_of
 from ssgovern.sdk.rules.language.model import RouteRule
 
@@ -53,6 +56,7 @@ class Run:
             state="proposed",
         )
         self._calls: list[Interval] = []
+        self.gap_until_ms = 0
         machine.begin(self.rollout, self.now_ms, "ann")
 
     def wait(self, seconds: int, new: Calls = WELL, old: Calls = WELL, /, **seen: Any) -> Any:
@@ -60,7 +64,8 @@ class Run:
         rollout = self.rollout
         for _ in range(seconds // 10):
             sides = new if rollout.percent else Calls(), old if rollout.percent < 100 else Calls()
-            self._calls.append(Interval(self.now_ms, *sides))
+            gap_ms = self.gap_until_ms if self.gap_until_ms > self.now_ms else 0
+            self._calls.append(Interval(self.now_ms, *sides, gap_until_ms=gap_ms))
             self.now_ms += 10_000
             fields = {"new": 2, "old": 2, "behind": None, "counts": self._calls} | seen
             machine.advance(rollout, Seen(self.now_ms, **fields))
@@ -105,6 +110,68 @@ def test_missing_calls_hold_a_step(calls: tuple[Calls, Calls]) -> None:
     run = Run()
     assert run.wait(3_000, *calls) == ("judging", 5)
     assert run.rollout.waits_for == "calls"
+
+
+def test_no_step_passes_on_the_counts_of_a_collector_that_refuses_requests() -> None:
+    """The rollout says why it waits, and afterwards needs a whole step's time and calls."""
+    run = Run()
+    run.gap_until_ms = run.now_ms + 3_000_000
+    assert run.wait(3_000) == ("judging", 5)
+    assert "a collector refused requests" in wording.waiting(run.rollout)
+    assert machine.is_stalled(run.rollout, run.now_ms)
+    assert run.wait(100, Calls(), WELL, sighted_ms=10**9) == ("judging", 5)
+    assert "a collector refused requests" in wording.waiting(run.rollout)
+    assert run.wait(100, Calls(), WELL, sighted_ms=10**9) == ("judging", 5)
+    assert run.wait(50) == ("judging", 25)
+
+
+def test_one_refusal_delays_a_rollout_only_by_its_intervals() -> None:
+    plain, refused = Run(), Run()
+    for run in (plain, refused):
+        run.wait(60)
+    refused.gap_until_ms = refused.now_ms + 15_000
+    assert plain.wait(1_500) == refused.wait(1_500) == ("done", 100)
+    assert refused.rollout.since_ms - plain.rollout.since_ms == 20_000
+
+
+def test_incomplete_counts_show_failures_but_no_silence() -> None:
+    run = Run()
+    run.wait(60)
+    run.gap_until_ms = run.now_ms + 3_000_000
+    assert run.wait(300, Calls(), WELL) == ("judging", 5)
+    assert run.wait(10, FAILING) == ("withdrawn", 0)
+
+
+def test_a_version_alone_is_not_judged_by_incomplete_counts() -> None:
+    run = left_alone("deployed first")
+    run.gap_until_ms = run.now_ms + 3_000_000
+    assert run.wait(900, WELL, Calls(), old=0, before=SOUND) == ("done", 100)
+    assert (run.rollout.unjudged, run.rollout.kept_out) == ("no-counts", [])
+
+
+@pytest.mark.parametrize(
+    ("calls", "gap_s", "verdict"),
+    [
+        (WELL, 0, "no-worse"),
+        (WELL, 20, "no-worse"),
+        (WELL, 900, "not-judged"),
+        (Calls(), 900, "not-judged"),
+        (FAILING, 900, "worse"),
+    ],
+)
+def test_a_deployment_is_not_cleared_by_incomplete_counts(
+    calls: Calls, gap_s: int, verdict: str
+) -> None:
+    at_ms = 1_000_000
+    deployment = Deployment(version="v2", started_ms=at_ms, old_versions=["v1"], old_instances=2)
+    comparison = DeploymentComparison(ServiceKey("default", "default", "orders"), deployment)
+    comparison.add([Interval(e, Calls(), WELL) for e in range(at_ms - 600_000, at_ms, 10_000)], 2)
+    until_ms = at_ms + 1000 * gap_s
+    for start_ms in range(at_ms, at_ms + 910_000, 10_000):
+        gap_ms = until_ms if start_ms < until_ms else 0
+        comparison.add([Interval(start_ms, calls, Calls(), gap_until_ms=gap_ms)], 2)
+    assert deployment.verdict == verdict
+    assert ("refused requests" in deployment.detail[0]) == (verdict == "not-judged")
 
 
 @pytest.mark.parametrize(("doubt", "percent"), [("pending", 5), ("unread", 50)])

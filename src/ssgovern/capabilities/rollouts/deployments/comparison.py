@@ -42,6 +42,7 @@ class DeploymentComparison:
             is_alone=True,
         )
         self.before: list[Interval] = []
+        self._has_gap = False
 
     def add(
         self, intervals: Sequence[Interval], instances: int, callers: Sequence[CallerInterval] = ()
@@ -70,6 +71,7 @@ class DeploymentComparison:
         self, interval: Interval, instances: int, callers: Sequence[CallerInterval]
     ) -> None:
         rollout, start_ms = self.rollout, interval.start_ms
+        self._has_gap |= interval.gap_until_ms > rollout.started_ms
         is_due = start_ms >= rollout.since_ms + _SECOND_LOOK_MS
         has_calls = interval.new.total or interval.new.count("waiting")
         if rollout.state == "preparing" and (is_due if rollout.strikes else has_calls):
@@ -93,7 +95,7 @@ class DeploymentComparison:
         elif rollout.verdict and not rollout.unjudged:
             deployment.verdict, event = model.NO_WORSE, rollout.verdict
         else:
-            self.give_up("few-calls")
+            self.give_up("gaps" if self._has_gap else "few-calls")
             return
         deployment.detail = in_both(lambda language: wording.grounds(rollout, event, language))
 

@@ -58,7 +58,10 @@ def lacks(rollout: Rollout, doubtful: tuple[str, str] | None) -> tuple[Wait, str
     # If the service has callers, its calls may only be missing from the counts.
     has_jobs_or_callers = tally.new.calls or tally.old.calls or rollout.has_callers
     has_only_logs = rollout.is_worker and not has_jobs_or_callers
-    judged_s = (tally.through_ms - rollout.shifted_ms) / 1000
+    passed_s = (tally.through_ms - rollout.shifted_ms) / 1000
+    judged_s = passed_s - rollout.gaps_ms / 1000
+    if rollout.is_in_gap or judged_s < shortest_s <= passed_s:
+        return "calls", "gaps"
     if has_only_logs and tally.new.bad("logs") - tally.new.bad("error-logs") < _WORKER_LINES:
         return ("calls", "nothing") if 1000 * judged_s >= _NO_CALLS_MS else ("time", "")
     if judged_s < shortest_s:
@@ -167,15 +170,23 @@ def _judged(
             tally = tally.copied(interval.routes or ())
         excused = _excused(rollout, tally, end_ms)
         # Calls may be missing from an interval for other reasons than the new version.
-        is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms)
+        has_gap = min(interval.gap_until_ms, end_ms) > rollout.shifted_ms
+        is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms) and not has_gap
         may_get_none = rollout.is_alone or rollout.may_keep_browsers
         is_unasked = may_get_none and not (interval.new.count("waiting") or rollout.stuck)
         if is_unasked or not (is_whole and is_complete):
             excused.append("silent")
         given = _circumstances(rollout)
         ignored, is_drawn = [*given.ignored, *excused], given.is_drawn and is_whole
+        calls_before = tally.compared_calls
         if strike := judge.add(tally, interval, given._replace(ignored=ignored, is_drawn=is_drawn)):
             return strike, tally
+        if is_complete:
+            rollout.is_in_gap = has_gap
+        if is_complete and has_gap:
+            # The missing counts may be the failures. So the others can strike, but pass no step.
+            rollout.gaps_ms += end_ms - max(start_ms, rollout.shifted_ms)
+            rollout.step_from_calls += tally.compared_calls - calls_before
     return None, tally
 
 

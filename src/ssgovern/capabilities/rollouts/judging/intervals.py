@@ -34,6 +34,8 @@ class Interval(NamedTuple):
     """The same calls by the key of their route; None if a collector is too old for them."""
     whole: Calls | None = None
     """Both versions' calls, if a proxy knows more about them together than about each."""
+    gap_until_ms: int = 0
+    """If counts may be missing because of a collector, the end of that period; otherwise 0."""
 
     def of_both(self) -> Calls:
         """Return the calls to the whole service."""

@@ -78,6 +78,7 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
         rollout.tally.earlier_calls, rollout.step_from_calls = calls, 0
         rollout.has_calls |= any(map(has_incoming_calls, seen.before))
         rollout.percent, rollout.shifted_ms = ALL, from_ms
+        rollout.gaps_ms, rollout.is_in_gap = 0, False
         enter(rollout, "watching", now_ms)
     elif seen.new < rollout.wanted_new:
         await_instances(rollout, now_ms)
@@ -100,7 +101,7 @@ def _watch_alone(rollout: Rollout, seen: Seen) -> None:
     elif lacking is None:
         _end_alone(rollout, now_ms, "")
     elif now_ms >= deadline_ms + STALLED_MS:
-        _end_alone(rollout, now_ms, "no-counts" if seen.blind else "few-calls")
+        _end_alone(rollout, now_ms, "no-counts" if seen.blind or rollout.gaps_ms else "few-calls")
     else:
         wait(rollout, *lacking)
 

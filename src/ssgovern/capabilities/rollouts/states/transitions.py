@@ -83,6 +83,7 @@ def shift(rollout: Rollout, percent: float, now_ms: int) -> None:
         reset_judge(rollout, now_ms)
     rollout.last_cohort = rollout.cohort
     rollout.percent, rollout.shifted_ms = percent, now_ms
+    rollout.gaps_ms, rollout.is_in_gap = 0, False
     rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
     rollout.needed = rollout.wanted_new
     # A worker's old instances keep working, so they can still be compared side by side.
