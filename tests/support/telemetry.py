@@ -144,7 +144,7 @@ class Stores:
             **dict.fromkeys(("id", "version", "http_address", "grpc_address", "problem"), ""),
             **dict.fromkeys(("queued_bytes", "disk_bytes", "resident_bytes"), 0),
             started_ms=self.started_ms,
-            oldest_record_ms=0,
+            **self.writer.records.history._asdict(),
             stored={},
             losses=[],
         )

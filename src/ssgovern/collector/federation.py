@@ -27,6 +27,7 @@ from ssgovern.capabilities.telemetry.queries import (
 from ssgovern.collector.exposition import exposition_of
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.collector.merging import follow_up, merged
+from ssgovern.collector.notable import NotableQuery
 from ssgovern.collector.partials import PartialAnswer, read_partial
 from ssgovern.collector.store.database import QueryScope
 from ssgovern.collector.writer import TelemetryWriter
@@ -46,6 +47,8 @@ from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 A = TypeVar("A", bound=TelemetryAnswer)
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
+
+_QUERIES = QUERIES | {NotableQuery.kind: NotableQuery}
 
 
 class Federation:
@@ -175,9 +178,9 @@ def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
     """
     try:
         question = Question.model_validate_json(body)
-        if question.kind not in QUERIES:
+        if question.kind not in _QUERIES:
             raise UnsupportedTypeError(f"{NO_SUCH_QUERY} {question.kind!r}: upgrade it")
-        query = QUERIES[question.kind].model_validate(question.query)
+        query = _QUERIES[question.kind].model_validate(question.query)
         return query.focused(**dict(question.focus)), question
     except ValidationError as error:
         name = ".".join(map(str, error.errors()[0]["loc"]))[:100] or "body"

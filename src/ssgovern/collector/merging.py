@@ -10,6 +10,7 @@ from ssgovern.collector import call_answers, log_answers, span_answers
 from ssgovern.collector.alarms.parts import PartsQuery
 from ssgovern.collector.histograms import grouped
 from ssgovern.collector.metric_figures import metric_fields
+from ssgovern.collector.notable import NotableQuery
 from ssgovern.collector.partials import PartialAnswer
 from ssgovern.collector.store import rule_reads
 from ssgovern.collector.store.count_reads import SampleTally
@@ -74,6 +75,8 @@ def merged(
         fields = span_answers.fields_of(query, (e for partial in partials for e in partial.hits))
     elif isinstance(query, queries.SpanNamesQuery):
         fields = {"names": sorted({name for partial in partials for name in partial.names if name})}
+    elif isinstance(query, NotableQuery):
+        fields = {"notable": [each for partial in partials for each in partial.notable]}
     else:
         states = (each for partial in partials for each in partial.collectors)
         fields = {"collectors": sorted(states, key=lambda each: each.id)}
@@ -83,6 +86,7 @@ def merged(
                 "calls": [e for partial in partials for e in partial.totals],
             }
     fields["more"] = fields.get("more", False) or any(partial.more for partial in partials)
+    fields.setdefault("thinned_until_ms", max(partial.thinned_until_ms for partial in partials))
     answer = query.answer(since_ms=since_ms, until_ms=until_ms, missing=list(missing), **fields)
     return cast("A", answer)
 
@@ -164,12 +168,17 @@ def _trace(
     # server span of a call the same id.
     spans = {(each.span_id, each.kind): each for partial in partials for each in partial.spans}
     logs = _logs(partials)
+    thinned_ms = max(partial.thinned_until_ms for partial in partials)
     if is_complete and not spans and not logs:
         raise NotFoundError(
             f"there is no trace {query.trace_id} in the namespace {query.namespace}: it was not "
             "sampled, has not arrived yet, or has expired"
+            + (". Ordinary traces expire early, because the disk is short" if thinned_ms else "")
         )
+    # A trace with spans was kept whole, whereas a warning line may have outlived its trace.
+    is_remnant = not spans and any(each.time_us < thinned_ms * 1000 for each in logs)
     return {
+        "thinned_until_ms": thinned_ms if is_remnant else 0,
         "trace_id": query.trace_id.lower().zfill(32),
         "spans": sorted(spans.values(), key=lambda each: (each.start_us, -each.duration_us)),
         "logs": logs,

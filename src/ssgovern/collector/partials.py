@@ -23,6 +23,7 @@ from ssgovern.capabilities.telemetry.answers import (
 from ssgovern.capabilities.telemetry.rule_counts import RuleCounts
 from ssgovern.collector import span_reads
 from ssgovern.collector.log_answers import around
+from ssgovern.collector.notable import NotableQuery
 from ssgovern.collector.store import records
 from ssgovern.collector.store.count_reads import (
     CallTally,
@@ -80,6 +81,8 @@ class PartialAnswer(BaseModel):
     names: list[str] = []
     collectors: list[CollectorState] = []
     totals: list[CallTotal] = []
+    notable: list[records.NotableTrace] = []
+    thinned_until_ms: int = 0
     gap: MissingCollector | None = None
     """Set if rows may be missing because a store that the collectors share is partly down.
 
@@ -113,6 +116,8 @@ def _read(
 ) -> PartialAnswer:
     counts, store = writer.counts.database, writer.records
     partial = PartialAnswer(since_ms=scope.since_ms, until_ms=scope.until_ms)
+    if query.action == "telemetry-read" and scope.since_ms < state.thinned_until_ms:
+        partial.thinned_until_ms = state.thinned_until_ms
     match query:
         case queries.CallsQuery():
             plan, partial.calls = read_calls(counts, scope, query)
@@ -161,6 +166,8 @@ def _read(
         case queries.SpanNamesQuery():
             partial.names = store.span_names(scope, query.service, limits.TELEMETRY_SPAN_NAMES_MAX)
             partial.more = len(partial.names) == limits.TELEMETRY_SPAN_NAMES_MAX
+        case NotableQuery():
+            partial.notable = store.notable_traces(scope, query.around_us, query.slow_ms)
         case queries.TotalsQuery():
             partial.totals, losses = writer.totals.read(scope, state.id)
             partial.collectors = [state.model_copy(update={"losses": losses})]

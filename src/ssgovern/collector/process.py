@@ -30,7 +30,9 @@ from ssgovern.collector.store.directory import CollectorDirectory
 from ssgovern.collector.store.records import RecordStore
 from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.collector.store.segments import DuckRecords
+from ssgovern.collector.store.thinning import RecordThinning
 from ssgovern.collector.store.victorialogs import VictoriaRecords, store_id
+from ssgovern.collector.thinning import Thinner
 from ssgovern.collector.writer import TelemetryWriter
 from ssgovern.errors import (
     ConfigError,
@@ -97,6 +99,7 @@ class Collector:
         """The store of spans and logs, if other collectors may use it too."""
         self.membership = CollectorMembership(registry)
         self._alarms = CollectorAlarms(plan.settings, self.membership, runtime)
+        self._thinner: Thinner | None = None
         self.writer: TelemetryWriter
         self.intake: Intake
         self.federation: Federation
@@ -120,6 +123,9 @@ class Collector:
                         tasks.create_task(agents.backlog.run(), name="agents")
                         copying = tasks.create_task(agents.registrations.run(), name="addresses")
                         ports.push_async_callback(cancelled, copying)
+                    if self._thinner is not None:
+                        thinning = tasks.create_task(self._thinner.run(), name="thinning")
+                        ports.push_async_callback(cancelled, thinning)
                     gc.freeze()
                     gc.set_threshold(50_000, 20, 100)
                     on_ready(self.state())
@@ -149,7 +155,8 @@ class Collector:
             )
             records = VictoriaRecords(self._shared, self._runtime.wall_ms)
         else:
-            records = DuckRecords(directory.path / "records", memory_bytes // 2)
+            path = directory.path / "records"
+            records = DuckRecords(path, memory_bytes // 2, is_thinned=settings.thinning)
         forwarder = None
         if settings.forward_url:
             receiver = RemoteSystem(settings.forward_url, settings.forward_headers_file)
@@ -174,6 +181,9 @@ class Collector:
         self.federation = Federation(
             self.writer, self.membership, readers, self.state, self._tls, wall_ms
         )
+        if isinstance(records, DuckRecords) and settings.thinning:
+            thinning = RecordThinning(records.files, settings.slow_ms)
+            self._thinner = Thinner(thinning, thread, self.federation.ask)
         return directory
 
     async def _lock(self) -> CollectorDirectory:
@@ -303,9 +313,8 @@ class Collector:
             disk_bytes=self.writer.disk_bytes,
             budget_bytes=self._budget_bytes,
             resident_bytes=resident_bytes(),
-            oldest_record_ms=self.writer.records.oldest_ms,
             records_hours=self._plan.settings.records_hours,
-            fitting_hours=self.writer.records.fitting_hours,
+            **self.writer.records.history._asdict(),
             is_dropping_series=self.writer.is_dropping_series,
             stored=dict(self.writer.stored),
             losses=[],

@@ -270,7 +270,7 @@ def test_a_trace_is_found_in_finished_files(stores: Stores) -> None:
     assert (len(trace.spans), len(trace.logs)) == (2, 1)
     assert len(stores.ask(q.TraceQuery(trace_id=ids[1].hex())).spans) == 2
     assert isinstance(records, DuckRecords)
-    first, _, newest = (each.traces for each in records._files)
+    first, _, newest = (each.traces for each in records.files.attached)
     assert first is not None
     assert newest is None
     assert all(first.ranges_of(*TRACE_ID.unpack(each)) for each in ids)
@@ -288,7 +288,7 @@ def test_a_trace_is_found_in_every_stretch(stores: Stores, monkeypatch: pytest.M
     stores.send("traces", spans_of("a", span()))
     stores.maintain()
     assert isinstance(records, DuckRecords)
-    traces = records._files[0].traces
+    traces = records.files.attached[0].traces
     assert traces is not None
     found = [traces.ranges_of(*TRACE_ID.unpack(each)) for each in ids]
     assert all(sum(row in each for each in ranges) == 1 for row, ranges in enumerate(found))

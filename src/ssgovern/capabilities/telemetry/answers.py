@@ -32,6 +32,9 @@ class TelemetryAnswer(TelemetryBody):
     missing: list[MissingCollector] = Field(description="if not empty, the answer is incomplete")
     more: bool = Field(default=False, description="whether results were left out by a limit")
     left_out: int = Field(default=0, description="how many were left out; 0 if that is unknown")
+    thinned_until_ms: int = Field(
+        default=0, description="ordinary spans and lines before this time are gone; 0: none are"
+    )
 
 
 # --- calls ---------------------------------------------------------------------------------
@@ -497,6 +500,13 @@ class CollectorState(TelemetryBody):
     records_hours: int = Field(default=0, description="how long spans and logs should be kept")
     fitting_hours: float | None = Field(
         default=None, description="how many hours of them fit on its disk, if that is fewer"
+    )
+    is_thinning: bool = Field(default=False, description="whether ordinary records go first")
+    thinned_until_ms: int = Field(
+        default=0, description="all spans and logs since this time are kept; 0: none were thinned"
+    )
+    cut_until_ms: int = Field(
+        default=0, description="all failures since this time are kept; 0: none went early"
     )
     is_dropping_series: bool = Field(default=False, description="whether a limit drops series now")
     stored: dict[str, int] = Field(description="items of all namespaces since it started")

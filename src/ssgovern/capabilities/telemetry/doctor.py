@@ -54,7 +54,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     if collectors:
         visit.note("collector", ", ".join(sorted(collectors)))
     for collector in collectors.values():
-        for finding in _of_collector(collector):
+        for finding in _of_collector(collector, max(each.until_ms for each in answers.values())):
             yield finding
         async for finding in _of_ports(collector, spans_machines=visit.spans_machines):
             yield finding
@@ -149,12 +149,12 @@ async def _no_collector(visit: DoctorVisit) -> Finding:
     return Finding("collector", level, problem, remedy)
 
 
-def _of_collector(collector: CollectorState) -> Iterator[Finding]:
+def _of_collector(collector: CollectorState, now_ms: int) -> Iterator[Finding]:
     name, see = f"the collector {collector.id}", "see `ss-govern telemetry status`."
     if collector.problem:
         yield about_collector("collector-storage", collector.id, collector.problem)
-    if collector.fitting_hours is not None:
-        yield short_history(collector.id, collector.fitting_hours, collector.records_hours)
+    if advice := short_history(dict(collector), now_ms):
+        yield advice
     if reasons := sorted({each.why for each in collector.losses} - {"cut", "merged", "ignored"}):
         problem = f"{name} has lost or altered data"
         yield Finding("collector-losses", "advice", problem, see, ", ".join(reasons))

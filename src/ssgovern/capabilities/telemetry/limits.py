@@ -41,6 +41,12 @@ smaller row groups make scans slower.
 """
 TELEMETRY_SAMPLE_EVERY = 100
 """Where ordinary traces are left out, one in this many stays. Its id decides, in all collectors."""
+TELEMETRY_TRACE_MS = 600_000
+"""Thinning keeps the spans and lines of a failed or slow trace that are this near to its fault."""
+TELEMETRY_NOTABLE_MAX = 100_000
+"""How many failed and slow traces one collector names for the records of about a minute. Beyond it,
+the traces that are furthest away in time may keep only their failed and slow spans.
+"""
 TELEMETRY_NAME_CHARS_MAX = 256
 """Longer span names, routes and labels are cut."""
 TELEMETRY_RULE_CHARS_MAX = 1_024

@@ -10,6 +10,7 @@ import asyncio
 import math
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from datetime import datetime
 from typing import Any
 
 from ssgovern.capabilities.telemetry import limits
@@ -153,7 +154,14 @@ def joined(kind: str, earlier: Document | None, page: Document) -> Document:
 
 def gaps_of(answer: Document) -> list[str]:
     """Return a line for each collector or stretch that an answer lacks."""
-    return [f"incomplete: {each['id']}: {each['reason']}" for each in answer["missing"]]
+    gaps = [f"incomplete: {each['id']}: {each['reason']}" for each in answer["missing"]]
+    if thinned_ms := answer.get("thinned_until_ms"):
+        until = datetime.fromtimestamp(thinned_ms / 1000).astimezone().isoformat(" ", "seconds")
+        gaps.append(
+            f"thinned: before {until[:19]}, the collectors keep only failed and slow traces,"
+            " warnings, errors and a sample of the rest, because their disk is short"
+        )
+    return gaps
 
 
 def _is_new(result: Document, shown: OrderedDict[object, None]) -> bool:

@@ -93,6 +93,11 @@ class Database:
         if connection is not None:
             connection.close()
 
+    @property
+    def has_readers(self) -> bool:
+        """Whether a read is running."""
+        return bool(self._readers)
+
     @contextmanager
     def without_readers(self) -> Iterator[None]:
         """Wait for running reads, and delay new ones until the block ends. Writer thread only.

@@ -86,6 +86,20 @@ class SpanChoice(NamedTuple):
     """Whether to read the encoded span."""
 
 
+NotableTrace = tuple[int, int, int]
+"""A trace that thinning keeps: its id in 64 bits, the rank of the evidence, and its owner."""
+
+
+class RecordHistory(NamedTuple):
+    """How far back a store's records go. `CollectorState` describes the fields."""
+
+    oldest_record_ms: int = 0
+    fitting_hours: float | None = None
+    is_thinning: bool = False
+    thinned_until_ms: int = 0
+    cut_until_ms: int = 0
+
+
 class RecordsMissingError(Exception):
     """Part of a distributed store is down. Retry with `accepts_gaps` to read the rest."""
 
@@ -140,17 +154,16 @@ class RecordStore(Protocol):
         If `service` is empty, return the names of the services that have spans instead.
         """
 
-    @property
-    def fitting_hours(self) -> float | None:
-        """How many hours fit into the disk budget, if that is known to shorten the retention."""
+    def notable_traces(self, scope: QueryScope, around_us: int, slow_ms: int) -> list[NotableTrace]:
+        """Return the traces that other collectors must not thin, those nearest to a time first."""
 
     @property
     def disk_bytes(self) -> int:
         """The disk space that the store uses in the collector's directory."""
 
     @property
-    def oldest_ms(self) -> int:
-        """The time of the oldest record, or 0 if there is none or it is not known."""
+    def history(self) -> RecordHistory:
+        """How far back the records go, as far as that is known."""
 
     def close(self) -> None:
         """Release files and connections."""

@@ -1,23 +1,12 @@
-"""The default `RecordStore`: a sequence of DuckDB files, of which only the newest is written.
-
-Retention deletes whole files, so it frees space at once and works on a full disk. A file holds the
-records that arrived in one period. The records' timestamps may lie outside that period, so their
-range is tracked for each file.
-"""
+"""The default `RecordStore`: writes and searches the DuckDB files of `record_files`."""
 
 from __future__ import annotations
 
-import logging
-from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
 from itertools import chain, pairwise
 from pathlib import Path
 from typing import Any, get_args
 
-import duckdb
-
-from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.capabilities.telemetry.queries import (
     LogsQuery,
@@ -30,8 +19,6 @@ from ssgovern.collector.ingest.span_table import SpanRow, span_columns
 from ssgovern.collector.store.columns import append_columns
 from ssgovern.collector.store.database import (
     Conditions,
-    Connection,
-    Database,
     QueryScope,
     Row,
     append,
@@ -42,82 +29,25 @@ from ssgovern.collector.store.duck_search import (
     add_span_search,
     line_conditions,
 )
-from ssgovern.collector.store.levels import HOUR_S
 from ssgovern.collector.store.matching import EXCEPTION_TYPE
+from ssgovern.collector.store.record_files import RecordFile, RecordFiles
 from ssgovern.collector.store.records import (
     LogTally,
+    NotableTrace,
+    RecordHistory,
     SpanChoice,
     StoredLog,
     StoredSpan,
     tally_of,
     trace_numbers,
 )
-from ssgovern.collector.store.trace_filter import TraceFilter
-from ssgovern.errors import SsGovernError
+from ssgovern.collector.store.thinning import notable_traces
 
-log = logging.getLogger("ssgovern.telemetry")
-
-_SCHEMA = """
-create table if not exists emitters (
-    id bigint, namespace varchar, service varchar, instance varchar, version varchar,
-    machine varchar, resource blob);
-create table if not exists spans (
-    time_us bigint, trace_hi bigint, trace_lo bigint, span bigint, parent bigint, emitter bigint,
-    name varchar, kind integer, duration_us bigint, failed boolean, peer varchar, route varchar,
-    lane varchar, encoded blob using compression zstd);
-create table if not exists logs (
-    time_us bigint, trace_hi bigint, trace_lo bigint, span bigint, id bigint, emitter bigint,
-    severity integer, lane varchar, body varchar using compression zstd,
-    attributes varchar using compression zstd);
-"""
 _EMITTER = 5
 """The column of the emitter's id, in spans and in logs."""
-_FILES = 48
-"""How many files the store aims for. Each covers this fraction of the allowed time or size.
-
-Files should be small, because a search may scan the whole newest file.
-"""
 _STRETCH_ROWS = (32_768, 262_144)
 _EMITTERS_MAX = 100_000
-_WAL_BYTES = 32 << 20
-
-
-@dataclass(slots=True)
-class RecordFile:
-    """One file of records, named after the second in which it was created."""
-
-    path: Path
-    first_us: int = 1 << 62
-    last_us: int = 0
-    rows: Counter[str] = field(default_factory=Counter)
-    """The number of rows in the tables `spans` and `logs`."""
-    traces: TraceFilter | None = None
-    """The filter that locates traces in this file; without it, searches scan the whole file.
-
-    It is set by the first maintenance run after writing to the file has ended.
-    """
-    needs_filter: bool = True
-
-    @property
-    def begun_s(self) -> int:
-        return int(self.path.stem)
-
-    @property
-    def alias(self) -> str:
-        return f"records_{self.begun_s}"
-
-    @property
-    def files(self) -> list[Path]:
-        return list(self.path.parent.glob(f"{self.path.name}*"))
-
-    @property
-    def filter_path(self) -> Path:
-        return self.path.with_name(f"{self.path.name}.traces")
-
-    @property
-    def size_bytes(self) -> int:
-        paths = self.path, self.path.with_name(f"{self.path.name}.wal"), self.filter_path
-        return sum(each.stat().st_size for each in paths if each.exists())
+_WITHOUT_ENCODED = "replace (''::blob as encoded)"
 
 
 def _newest_first(rows: int) -> list[str]:
@@ -140,66 +70,20 @@ def _own_emitters(scope: QueryScope, query: RecordsQuery[Any] | None) -> Conditi
 class DuckRecords:
     """Spans and logs in a directory."""
 
-    def __init__(self, directory: Path, memory_bytes: int) -> None:
-        self._directory = directory
-        self.database = Database(":memory:", memory_bytes, self._attach_all, _WAL_BYTES)
-        self._files: tuple[RecordFile, ...] = ()
-        """The files, oldest first.
-
-        The tuple is always replaced as a whole, because readers use it without a lock.
-        """
-        self._emitters: set[int] = set()
-        """The ids of the emitters in the newest file."""
-        self._is_full = True
-        self.disk_bytes = 0
-        self.fitting_hours: float | None = None
+    def __init__(self, directory: Path, memory_bytes: int, *, is_thinned: bool = False) -> None:
+        self.files = RecordFiles(directory, memory_bytes, is_thinned=is_thinned)
+        self.database = self.files.database
 
     @property
-    def oldest_ms(self) -> int:
-        return min((each.first_us // 1000 for each in self._files if each.last_us), default=0)
+    def disk_bytes(self) -> int:
+        return self.files.disk_bytes
+
+    @property
+    def history(self) -> RecordHistory:
+        return self.files.history
 
     def close(self) -> None:
         self.database.close()
-
-    def _on_disk(self) -> list[RecordFile]:
-        paths = (each for each in self._directory.glob("*.duckdb") if each.stem.isdecimal())
-        return sorted(map(RecordFile, paths), key=lambda each: each.begun_s)
-
-    def _attach_all(self, connection: Connection) -> None:
-        self._directory.mkdir(exist_ok=True)
-        # No row is ever deleted, so a vacuum would only merge partly filled row groups. That would
-        # rewrite much of a file at a checkpoint, and stop the writer for seconds.
-        connection.execute("set max_vacuum_tasks = 0")
-        attached = []
-        for file in self._on_disk():
-            try:
-                self._attach(connection, file)
-            except duckdb.FatalException:
-                raise
-            except duckdb.Error as error:
-                # Skip a damaged file, so that the others stay readable. Retention deletes it
-                # eventually.
-                log.error("%s is left out: %s", file.path, str(error).partition("\n")[0])
-            else:
-                attached.append(file)
-        self._files, self._emitters, self._is_full = tuple(attached), set(), not attached
-        if attached:
-            connection.execute(f"use {attached[-1].alias}")
-            ids = connection.execute("select id from emitters").fetchall()
-            self._emitters = {id_ for (id_,) in ids}
-
-    def _attach(self, connection: Connection, file: RecordFile) -> None:
-        quoted = str(file.path).replace("'", "''")
-        rows = limits.TELEMETRY_ROW_GROUP_ROWS
-        connection.execute(f"attach '{quoted}' as {file.alias} (row_group_size {rows})")
-        connection.execute(f"use {file.alias}; {_SCHEMA}")
-        for table in ("spans", "logs"):
-            sql = f"select min(time_us), max(time_us), count(*) from {table}"
-            [(first_us, last_us, count)] = connection.execute(sql).fetchall()
-            file.rows[table] = count
-            if last_us is not None:
-                file.first_us = min(file.first_us, first_us)
-                file.last_us = max(file.last_us, last_us)
 
     # --- writing ---------------------------------------------------------------------------
 
@@ -209,15 +93,15 @@ class DuckRecords:
         if not spans and not logs:
             return
         with self.database.writing() as connection:
-            if self._is_full or len(self._emitters) > _EMITTERS_MAX:
-                self._begin_file(connection, now_s)
+            if self.files.is_full or len(self.files.emitters) > _EMITTERS_MAX:
+                self.files.begin_newest(connection, now_s)
             emitters = {
                 id_: (id_, *emitter)
                 for batch in batches
                 for id_, emitter in batch.emitters.items()
-                if id_ not in self._emitters
+                if id_ not in self.files.emitters
             }
-            file = self._files[-1]
+            file = self.files.attached[-1]
             for times in spans[:1] + logs[:1]:
                 file.first_us = min(file.first_us, min(times))
                 file.last_us = max(file.last_us, max(times))
@@ -228,70 +112,29 @@ class DuckRecords:
             connection.commit()
             for batch in batches:
                 file.rows.update(spans=len(batch.spans), logs=len(batch.logs))
-            self._emitters.update(emitters)
-
-    def _begin_file(self, connection: Connection, now_s: int) -> None:
-        if self._files:
-            connection.execute(f"checkpoint {self._files[-1].alias}")
-        begun_s = max([now_s, *(each.begun_s + 1 for each in self._on_disk())])
-        file = RecordFile(self._directory / f"{begun_s}.duckdb")
-        try:
-            self._attach(connection, file)
-        except duckdb.Error:
-            for path in file.files:
-                path.unlink()
-            raise
-        self._files, self._emitters, self._is_full = (*self._files, file), set(), False
+            self.files.emitters.update(emitters)
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        period_s = max(min(HOUR_S, kept_s // 4), kept_s // _FILES)
-        with self.database.writing() as connection:
-            files = self._on_disk()
-            sizes = [each.size_bytes for each in files]
-            if finished_bytes := sum(sizes[:-1]):
-                # The newest file is left out, because its log is not compressed yet.
-                fitting_s = (files[-1].begun_s - files[0].begun_s) * bytes_max / finished_bytes
-                is_short = fitting_s < kept_s - period_s
-                self.fitting_hours = round(fitting_s / HOUR_S, 2) if is_short else None
-            while files and (
-                sum(sizes) > bytes_max or files[0].begun_s + period_s < now_s - kept_s
-            ):
-                self._delete(connection, files.pop(0))
-                del sizes[0]
-            self.disk_bytes = sum(sizes)
-            self._is_full = (
-                not self._files
-                or self._is_full
-                or now_s >= self._files[-1].begun_s + period_s
-                or self._files[-1].size_bytes > max(bytes_max // _FILES, 1 << 20)
-            )
-        for file in self._files[:-1]:
-            if file.needs_filter:
-                file.needs_filter = False
-                self._add_filter(file)
-
-    def _add_filter(self, file: RecordFile) -> None:
-        """Load or build the filter that locates traces in a finished file.
-
-        If that fails, searches still work, but are slower.
-        """
-        file.traces = TraceFilter.load(file.filter_path, file.rows.total())
-        if file.traces is None:
-            try:
-                with self.database.reading() as reader:
-                    file.traces = TraceFilter.build(reader, file.alias, file.rows.total())
-                file.traces.save(file.filter_path)
-            except (SsGovernError, OSError) as error:
-                log.warning("cannot write %s: %s", file.filter_path, error)
-
-    def _delete(self, connection: Connection, file: RecordFile) -> None:
-        self._files = tuple(each for each in self._files if each.path != file.path)
-        newest = self._files[-1].alias if self._files else "memory"
-        connection.execute(f"use {newest}; detach database if exists {file.alias}")
-        for path in file.files:
-            path.unlink(missing_ok=True)
+        self.files.maintain(now_s, kept_s, bytes_max)
 
     # --- reading ---------------------------------------------------------------------------
+
+    def _to_read(self, table: str, scope: QueryScope) -> list[tuple[RecordFile, str]]:
+        """Return the files of a range, newest first, each with the condition for its own rows.
+
+        Call this before the transaction begins, which sees no later file and no later move.
+        """
+        since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
+        return [
+            (file, f"rowid >= {moved}" if moved else "true")
+            for file in reversed(self.files.attached)
+            if (moved := file.moved[table]) < file.rows[table]
+            and since_us <= file.last_us
+            and file.first_us < until_us
+        ]
+
+    def notable_traces(self, scope: QueryScope, around_us: int, slow_ms: int) -> list[NotableTrace]:
+        return notable_traces(self.files, scope, around_us, slow_ms)
 
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         where = Conditions()
@@ -323,7 +166,7 @@ class DuckRecords:
             if is_newest
             else ("duration_us desc", lambda row: -row[8]),
             limit,
-            columns="* replace (''::blob as encoded)",
+            replaced=_WITHOUT_ENCODED,
         )
         return [StoredSpan(*each) for each in found]
 
@@ -358,7 +201,7 @@ class DuckRecords:
             else ("duration_us desc", lambda row: -row[8]),
             limit,
             choice.trace_ids[0] if len(traces) == 1 else "",
-            "*" if choice.is_whole else "* replace (''::blob as encoded)",
+            "" if choice.is_whole else _WITHOUT_ENCODED,
         )
         return [StoredSpan(*each) for each in found]
 
@@ -382,18 +225,17 @@ class DuckRecords:
             " case when contains(attributes, 'exception.type') then"
             " regexp_extract(attributes, ?, 1) else '' end as kind, emitter, count(*) as lines,"
             " min(time_us) as first, max(time_us) as last"
-            f" from @logs where {where} and emitter in (select id from {EMITTERS} where {own})"
-            " group by all)"
+            f" from @logs where %own and {where}"
+            f" and emitter in (select id from {EMITTERS} where {own}) group by all)"
             " select step, severity, kind, if(kind = '', '', service), sum(lines), min(first),"
             f" max(last) from counts join (select distinct id, service from {EMITTERS})"
             " on emitter = id group by all"
         )
-        files, rows = self._files, list[Row]()
+        files, rows = self._to_read("logs", scope), list[Row]()
         with self.database.reading() as reader:
-            for file in files:
-                if file.rows["logs"] and since_us <= file.last_us and file.first_us < until_us:
-                    own_sql = sql.replace("@", f"{file.alias}.")
-                    rows += fetch(reader, own_sql, [EXCEPTION_TYPE, *where.values, *own.values])
+            for file, is_own in files:
+                own_sql = sql.replace("@", f"{file.alias}.").replace("%own", is_own)
+                rows += fetch(reader, own_sql, [EXCEPTION_TYPE, *where.values, *own.values])
         return [tally_of(*each) for each in rows]
 
     def span_names(self, scope: QueryScope, service: str, limit: int) -> list[str]:
@@ -401,10 +243,10 @@ class DuckRecords:
         own = Conditions()
         own.within(scope, "service")
         own.equal(service=service)
-        names: set[str] = set()
+        files, names = self._to_read("spans", scope), set[str]()
         with self.database.reading() as reader:
-            for file in reversed(self._files):
-                if len(names) < limit and since_us <= file.last_us and file.first_us < until_us:
+            for file, _ in files:
+                if len(names) < limit:
                     sql = (
                         f"select distinct {'name' if service else 'service'}"
                         f" from {file.alias}.spans join {file.alias}.emitters on emitter = id"
@@ -423,7 +265,7 @@ class DuckRecords:
         order: tuple[str, Callable[[Row], Any]],
         limit: int,
         trace_id: str = "",
-        columns: str = "*",
+        replaced: str = "",
     ) -> Iterator[tuple[Emitter, Row]]:
         """Yield the first `limit` rows across all files, each with its emitter.
 
@@ -440,29 +282,28 @@ class DuckRecords:
         hint = "materialized" if query is None else "not materialized"
         rows: list[Row] = []
         emitters: dict[int, Emitter] = {}
-        # Take the list of files before the transaction begins, because a transaction cannot see
-        # files that are attached later.
         is_newest = order[0].startswith("time_us desc")
         is_scan = is_newest and not trace and bool(getattr(query, "text", ""))
         parts = [
-            (file, stretch)
-            for file in reversed(self._files)
+            (file, is_own, stretch)
+            for file, is_own in self._to_read(table, scope)
             for stretch in (_newest_first(file.rows[table]) if is_scan else ["true"])
         ]
         with self.database.reading() as reader:
-            for file, stretch in parts:
-                if not file.rows[table] or file.last_us < since_us or file.first_us >= until_us:
+            for file, is_own, stretch in parts:
+                if file.last_us < since_us:
                     continue
-                scans = [f"select {columns} from {file.alias}.{table} where {where}"]
+                shown = f"* {'exclude (owner)' if file.generation else ''} {replaced}"
+                scans = [f"select {shown} from {file.alias}.{table} where {is_own} and {where}"]
                 if is_scan:
                     scans = [f"{scans[0]} and {stretch} and time_us >= {since_us}"]
-                elif trace and file.traces:
+                elif trace and (traces := file.traces):
                     # The filter gives the ranges of rows that may hold the trace. Scan each
                     # separately, because DuckDB skips the other row groups only if a scan has a
                     # single range of `rowid`.
                     scans = [
                         f"{scans[0]} and rowid >= {each.start} and rowid < {each.stop}"
-                        for each in file.traces.ranges_of(*trace)
+                        for each in traces.ranges_of(*trace)
                     ]
                     if not scans:
                         continue

@@ -41,6 +41,8 @@ from ssgovern.collector.store.logsql_search import line_filters, span_pipes
 from ssgovern.collector.store.matching import EXCEPTION_TYPE
 from ssgovern.collector.store.records import (
     LogTally,
+    NotableTrace,
+    RecordHistory,
     RecordsMissingError,
     SpanChoice,
     StoredLog,
@@ -93,8 +95,7 @@ class VictoriaRecords:
     """Stores spans and logs in VictoriaLogs, either on a single server or in a cluster."""
 
     disk_bytes = 0
-    fitting_hours = None
-    oldest_ms = 0
+    history = RecordHistory()
 
     def __init__(self, remote: RemoteSystem, wall_ms: Callable[[], int]) -> None:
         self._remote = remote
@@ -106,6 +107,10 @@ class VictoriaRecords:
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
         """Do nothing: VictoriaLogs deletes by its own settings."""
+
+    def notable_traces(self, scope: QueryScope, around_us: int, slow_ms: int) -> list[NotableTrace]:
+        """Return none: only collectors with files of their own keep each other's traces whole."""
+        return []
 
     def close(self) -> None:
         self._remote.close()

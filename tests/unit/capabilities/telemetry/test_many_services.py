@@ -178,11 +178,13 @@ def test_a_collector_knows_how_much_history_fits(tmp_path: Path) -> None:
             stores.send("report", report("a", logs=[{"body": "line"}]))
             stores.maintain(7_200)
         records = stores.writer.records
-        hours = [records.fitting_hours]
+        hours = [records.history.fitting_hours]
         size_bytes = sum(e.stat().st_size for e in tmp_path.glob(f"records/{NOW_MS // 1000}.*"))
         records.maintain(stores.now_ms // 1000, 72 * 3_600, 5 * size_bytes)
-        assert [*hours, records.fitting_hours] == [None, 10]
-    assert "about 10 hours of traces and logs, not 72" in short_history("a", 10, 72).problem
+        assert [*hours, records.history.fitting_hours] == [None, 10]
+    advice = short_history({"id": "a", "fitting_hours": 10, "records_hours": 72}, NOW_MS)
+    assert advice is not None
+    assert "about 10 hours of traces and logs, not 72" in advice.problem
 
 
 def test_held_samples_equal_those_that_are_read_anew(tmp_path: Path) -> None:

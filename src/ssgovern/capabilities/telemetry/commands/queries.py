@@ -12,7 +12,7 @@ import click
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.commands.following import followed
-from ssgovern.capabilities.telemetry.history import short_history
+from ssgovern.capabilities.telemetry.history import history_ms, short_history
 from ssgovern.capabilities.telemetry.streaming import (
     SUMMARY,
     Document,
@@ -23,7 +23,7 @@ from ssgovern.capabilities.telemetry.streaming import (
 )
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command
-from ssgovern.cli.output import bytes_text, print_json, print_table, visible
+from ssgovern.cli.output import bytes_text, duration_text, print_json, print_table, visible
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -503,23 +503,24 @@ async def exceptions(target: Target, /, **given: object) -> None:
 @since_option
 @client_command
 async def status(target: Target, /, **given: object) -> None:
-    """Show the collectors and their losses."""
+    """Show the collectors, how far back they have all records and all failures, and losses."""
 
     def show(answer: Document) -> None:
-        collectors = answer["collectors"]
+        collectors, now_ms = answer["collectors"], answer["until_ms"]
         rows = [
             [
                 *(each[name] for name in ("id", "http_address", "grpc_address")),
                 bytes_text(each["disk_bytes"]),
                 bytes_text(each["budget_bytes"]) if each.get("budget_bytes") else "-",
+                *(map(duration_text, kept) if (kept := history_ms(each, now_ms)) else "--"),
                 each["problem"] or "ok",
             ]
             for each in collectors
         ]
-        _table(("COLLECTOR", "OTLP/HTTP", "OTLP/GRPC", "DISK", "BUDGET", "STATE"), rows)
+        heads = "COLLECTOR", "OTLP/HTTP", "OTLP/GRPC", "DISK", "BUDGET", "ALL RECORDS", "FAILURES"
+        _table((*heads, "STATE"), rows)
         for each in collectors:
-            if (hours := each.get("fitting_hours")) is not None:
-                advice = short_history(each["id"], hours, each["records_hours"])
+            if advice := short_history(each, now_ms):
                 click.echo(visible(f"\n{advice.problem}: {advice.remedy}"))
         losses = [
             [each["id"], loss["service"], loss["what"], loss["why"], str(loss["count"])]

@@ -66,6 +66,8 @@ class PageVisit:
         self.sections: dict[str, Markup] = {}
         self.missing: dict[str, str] = {}
         """Why each collector is missing from an answer."""
+        self.thinned_until_ms = 0
+        """The end of the thinned period, if a query has read from it."""
         self.is_unfinished = False
         """Set if a search has more to do, so that the next view must not come from the cache."""
         self.shown: TimeWindow | None = None
@@ -99,6 +101,7 @@ class PageVisit:
         """Answer a query for the services that the visitor may see."""
         answer = await ask(self.site.backend, self.call.who, query)
         self.missing |= {each.id: each.reason for each in answer.missing}
+        self.thinned_until_ms = max(self.thinned_until_ms, answer.thinned_until_ms)
         self.covered = self.covered or TimeWindow(
             answer.since_ms, min(answer.until_ms, self.now_ms)
         )
@@ -187,7 +190,7 @@ class TelemetryPage(NamedTuple):
             await self.fill(visit)
             if visit.is_unfinished:
                 call.queries.forget(key)
-            notice = call.renderer.piece("telemetry_missing", visit.missing)
+            notice = call.renderer.piece("telemetry_missing", visit.missing, visit.thinned_until_ms)
             notice += call.renderer.piece("telemetry_bounds_fault", visit.address)
             return await self._view_of(visit, notice)
 

@@ -24,6 +24,12 @@ _TEXTS = {
     "now": Text("Now", "现在"),
     "past": Text("Not the present", "历史数据"),
     "missing": Text("Incomplete: data of {id} is missing.", "数据不完整：缺少 {id} 的数据。"),
+    "thinned_until": Text("Ordinary traces and log lines are gone until", "普通链路和日志已精简至"),
+    "thinned": Text(
+        "The disk is short, so only failed and slow traces, warnings, errors and a sample of the"
+        " rest are kept for that time. The counts of calls are complete.",
+        "磁盘空间不足，此前只保留失败和缓慢的链路、警告和错误日志，以及其余记录的抽样。调用计数是完整的。",
+    ),
     "fault": Text("No data can be shown", "暂时无法显示数据"),
     "loading": Text("Loading…", "加载中……"),
     "fault_text": Text("This page keeps trying.", "本页会自动重试。"),

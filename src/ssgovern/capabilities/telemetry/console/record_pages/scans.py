@@ -71,4 +71,5 @@ async def scanned(visit: PageVisit, query: RecordsQuery[A], window: TimeWindow) 
         shown: Any = scan.whole or scan.found
         visit.is_unfinished |= scan.search is not None
     visit.missing |= {each["id"]: each["reason"] for each in shown["missing"]}
+    visit.thinned_until_ms = max(visit.thinned_until_ms, shown["thinned_until_ms"])
     return cast("A", query.answer.model_validate(shown)), shown["progress"]
