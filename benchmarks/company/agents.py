@@ -38,7 +38,8 @@ _POOLS = ("G1 Eden Space", "G1 Survivor Space", "G1 Old Gen", *(f"Code {n}" for 
 _BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10)
 
 
-def _field(number: int, content: bytes) -> bytes:
+def field(number: int, content: bytes) -> bytes:
+    """Encode a protobuf field of bytes."""
     return b"%c%b%b" % (number << 3 | 2, varint(len(content)), content)
 
 
@@ -115,7 +116,7 @@ class Agents:
         self.programs = company.programs
         self.faults: dict[int, str] = {}
         self._start_s, self._rng = start_s, random.Random()
-        self._resources = [_field(1, self._resource(each)) for each in self.programs]
+        self._resources = [field(1, self._resource(each)) for each in self.programs]
         self._spans = [bytearray() for _ in self.programs]
         self._served = [0] * len(self.programs)
         self.calls = 0
@@ -123,7 +124,7 @@ class Agents:
 
     def deploy(self, program: CompanyProgram, version: str) -> None:
         """Let a program report another version from now on."""
-        self._resources[program.number] = _field(1, self._resource(program, version))
+        self._resources[program.number] = field(1, self._resource(program, version))
 
     @staticmethod
     def _resource(program: CompanyProgram, version: str = "v2") -> bytes:
@@ -138,13 +139,12 @@ class Agents:
         """Return a program's next request."""
         now = struct.pack("<Q", int(now_s * 1e9))
         if signal == "traces":
-            self._trace(self.programs[number], now_s)
-            content, self._spans[number] = bytes(self._spans[number]), bytearray()
-            self.calls, self._served[number] = self.calls + self._served[number], 0
+            self.add_trace(self.programs[number], now_s)
+            content = self.take_spans(number)
         elif signal == "logs":
-            line = _field(1, b"handled order_id=%d for a customer" % self._rng.getrandbits(23))
-            ids = _field(9, self._rng.randbytes(16))
-            content = _field(2, b"\x09%b\x10\x09%b%b" % (now, _field(5, line), ids))
+            line = field(1, b"handled order_id=%d for a customer" % self._rng.getrandbits(23))
+            ids = field(9, self._rng.randbytes(16))
+            content = field(2, b"\x09%b\x10\x09%b%b" % (now, field(5, line), ids))
         else:
             fault = self.faults.get(self.programs[number].service.number, "")
             age_s, share = now_s - self._start_s, 0.95 if fault == "busy" else 0.1
@@ -156,9 +156,20 @@ class Agents:
             ):
                 content = content.replace(struct.pack(form, mark), struct.pack(form, value))
             content = content.replace(struct.pack("<Q", _TIME), now)
-        return _field(1, self._resources[number] + _field(2, content))
+        return self.request(number, content)
 
-    def _trace(self, own: CompanyProgram, now_s: float) -> None:
+    def request(self, number: int, content: bytes) -> bytes:
+        """Return a program's request with the content of one scope."""
+        return field(1, self._resources[number] + field(2, content))
+
+    def take_spans(self, number: int) -> bytes:
+        """Return the spans that a program has yet to send."""
+        content, self._spans[number] = bytes(self._spans[number]), bytearray()
+        self.calls, self._served[number] = self.calls + self._served[number], 0
+        return content
+
+    def add_trace(self, own: CompanyProgram, now_s: float) -> bytes:
+        """Let a program serve a request; return the id of its trace."""
         rng = self._rng
         route, trace, parent = rng.randrange(_ROUTES), rng.randbytes(16), b""
         callee = own.callees[route % len(own.callees)]
@@ -174,9 +185,10 @@ class Agents:
             start_ns = end_ns - took_ns - (600_000_000 if fault == "latency" else 0)
             head = _SPAN.pack(b"\n\x10", trace, b"\x12\x08", id_, b"9", start_ns, b"A", end_ns)
             rest = _described(kind, name, failed=fault == "errors")
-            self._spans[sender] += _field(2, head + parent + rest)
+            self._spans[sender] += field(2, head + parent + rest)
             self._served[sender] += kind == "server"
-            parent, took_ns = _field(4, id_), took_ns * 6 // 10
+            parent, took_ns = field(4, id_), took_ns * 6 // 10
+        return trace
 
     def due(self, turn: int) -> Iterator[tuple[str, int]]:
         """Yield the signals and programs of a turn. Each period has a turn for each program."""

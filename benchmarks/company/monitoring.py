@@ -88,7 +88,9 @@ class MonitoredCompany:
         self.nodes: Installation
         self.web: httpx.AsyncClient
 
-    async def start(self, stack: AsyncExitStack, hours: int, cores: Sequence[int]) -> None:
+    async def start(
+        self, stack: AsyncExitStack, hours: int, cores: Sequence[int], disk_bytes: int = 8 << 30
+    ) -> None:
         directory, receivers = (
             self.place.directory / "telemetry",
             self.place.directory / "hook.toml",
@@ -122,7 +124,7 @@ class MonitoredCompany:
             self.place,
             self.ports,
             f"--receivers-file={receivers}",
-            f"--disk-bytes={8 << 30}",
+            f"--disk-bytes={disk_bytes}",
         )
         took_s = time.time() - self.started_s
         print(f"{len(self.company.services)} services, {rows:,} rows of history ({took_s:.0f} s)")
