@@ -198,7 +198,8 @@ class CollectorProcess:
     """`ss-govern telemetry`; may be killed and started again."""
 
     def __init__(self, directory: Path, node: str, *arguments: str, log: Path) -> None:
-        self.port, self.grpc_port, self.log = free_port(), free_port(), log
+        # The ports after the first are for further processes.
+        self.port, self.grpc_port, self.log = free_port(4), free_port(), log
         self._command = [
             *(sys.executable, "-m", "ssgovern.cli.main", "telemetry", "-s", node),
             *("--dir", str(directory), "--free-bytes", "0"),

@@ -1,4 +1,4 @@
-"""The main program of a collector that a node has started; see `child`."""
+"""The main program of a collector that a node or another collector has started; see `child`."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ssgovern.capabilities.telemetry.answers import CollectorState
-from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings, process_directory
 from ssgovern.errors import SsGovernError
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any
 from ssgovern.runtime.process import allow_connections, loop_factory
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
+from ssgovern.sdk.client.connecting.credentials import ChallengeResponder, read_token
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.node.config.keys import ServerConfig, with_all_sections
@@ -28,6 +28,9 @@ from ssgovern.server.node.config.topology import parse_address
 from ssgovern.server.node.logs import set_up_logs
 from ssgovern.server.node.tls.ports import NodeTls
 from ssgovern.server.service.node_tokens import NodeTokens
+
+if TYPE_CHECKING:
+    from ssgovern.collector.process import Collector
 
 log = logging.getLogger("ssgovern.telemetry")
 
@@ -46,7 +49,8 @@ def main() -> None:
     _raise_oom_score()
     try:
         # Use a separate log directory, because two processes cannot rotate the same log files.
-        set_up_logs(config.log.model_copy(update={"dir": str(Path(config.log.dir, "telemetry"))}))
+        logs = process_directory(Path(config.log.dir, "telemetry"), instructions.get("number", 1))
+        set_up_logs(config.log.model_copy(update={"dir": str(logs)}))
         with (
             asyncio.Runner(loop_factory=loop_factory()) as runner,
             suppress(asyncio.CancelledError),
@@ -72,36 +76,43 @@ def _stop_with_node() -> None:
 
 
 async def _run(config: ServerConfig, instructions: dict[str, Any]) -> None:
-    # Imported last, so that a node that stops at once does not wait for DuckDB to load.
-    from ssgovern.collector.process import Collector, CollectorPlan
-
-    runtime = RealRuntime()
-    host, port = instructions["address"]
-    tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
-    if tls is not None:
-        tls.set_here(port, (host, *config.listen.hosts))
-    keys = [bytes.fromhex(each) for each in instructions["keys"]]
-    tokens = NodeTokens(config.node.id, lambda: keys, runtime.random_bytes)
-    registry = connect(
-        instance_id(("::1" if ":" in host else "127.0.0.1") if is_any(host) else host, port),
-        namespace=COLLECTORS.namespace,
-        client_name="ss-govern telemetry",
-        tls=tls or False,
-        token=ChallengeResponder(tokens.answer, tokens.older),
-    )
-    plan = CollectorPlan(
-        _settings(config, parse_address(instructions["advertised"]).host),
-        config.listen.insecure,
-        config.node.id,
-        # In a cluster, the collector's registration is persistent, so that other nodes can tell
-        # that the collector is down. A single node knows that anyway, because the collector is its
-        # child.
-        ephemeral=not instructions["is_clustered"],
-    )
+    collector = collector_of(config, instructions)
     task = asyncio.current_task()
     assert task is not None, "a coroutine runs in a task"
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    await Collector(plan, registry, runtime, tls).run(_log_ready)
+    await collector.run(_log_ready)
+
+
+def collector_of(config: ServerConfig, instructions: dict[str, Any]) -> Collector:
+    """Return the collector of a command, whose instructions name a `server`, or of a node."""
+    # Imported last, so that a node that stops at once does not wait for DuckDB to load.
+    from ssgovern.collector.process import Collector, CollectorPlan
+
+    runtime, settings = RealRuntime(), config.section("telemetry")
+    tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
+    token: str | ChallengeResponder | None
+    if "server" in instructions:
+        server, file = instructions["server"], instructions["token_file"]
+        token = read_token(file) if file else None
+    else:
+        host, port = instructions["address"]
+        settings = _settings(config, parse_address(instructions["advertised"]).host)
+        if tls is not None:
+            tls.set_here(port, (host, *config.listen.hosts), *settings.process_ports)
+        keys = [bytes.fromhex(each) for each in instructions["keys"]]
+        tokens = NodeTokens(config.node.id, lambda: keys, runtime.random_bytes)
+        loopback = "::1" if ":" in host else "127.0.0.1"
+        server = instance_id(loopback if is_any(host) else host, port)
+        token = ChallengeResponder(tokens.answer, tokens.older)
+    # A persistent registration shows that a collector is down. A single node knows that anyway of
+    # its own child, but not of further processes.
+    ephemeral = not instructions.get("is_clustered", True) and "number" not in instructions
+    node_id, name = 0 if "server" in instructions else config.node.id, "ss-govern telemetry"
+    registry = connect(
+        server, namespace=COLLECTORS.namespace, client_name=name, tls=tls or False, token=token
+    )
+    plan = CollectorPlan(settings, instructions, config.listen.insecure, node_id, ephemeral)
+    return Collector(plan, registry, runtime, tls)
 
 
 def _settings(config: ServerConfig, node_host: str) -> TelemetrySettings:

@@ -74,6 +74,7 @@ class Federation:
         self._wall_ms = wall_ms
         self._waiting = 0
         self._answers = AnswerBytes()
+        self.origins: list[str] = []
 
     async def ask(self, query: TelemetryQuery[A]) -> A:
         """Answer a query that the collector itself asks, with no limit on what it may see.
@@ -129,6 +130,12 @@ class Federation:
                 # includes that peer's spans and logs.
                 if not shared or peer.store != shared:
                     tasks.create_task(fetch(peer))
+        holders: dict[str, str] = {}
+        for id_, each in sorted(outcomes.items()):
+            origins = each.origins if isinstance(each, PartialAnswer) else ()
+            if twins := {holders.setdefault(origin, id_) for origin in origins} - {id_}:
+                why = f"it holds the same counts as {min(twins)}, from a backup: stop one of them"
+                outcomes[id_] = UnavailableError(why)
         partials = [each for each in outcomes.values() if isinstance(each, PartialAnswer)]
         if not partials:
             own = outcomes[self._membership.own.id]
@@ -143,7 +150,9 @@ class Federation:
 
     async def _own_partial(self, query: TelemetryQuery[Any], question: Question) -> PartialAnswer:
         scope = QueryScope(query.namespace, question.since_ms, question.until_ms, question.visible)
-        return await self._in_thread(read_partial, self._writer, self._state(), scope, query)
+        partial = await self._in_thread(read_partial, self._writer, self._state(), scope, query)
+        partial.origins = [] if query.action == "telemetry-read" else self.origins
+        return partial
 
     async def _partial_of(
         self, peer: CollectorAddress, question: Question, reserve: Callable[[int], None]

@@ -76,13 +76,15 @@ class OtlpGrpcPort:
         self.refusals = RefusalLog("the port for OTLP over gRPC")
         self._listening: Listening | None = None
 
-    async def start(self, host: str, port: int, tls: NodeTls | None) -> int:
+    async def start(
+        self, host: str, port: int, tls: NodeTls | None, *, is_shared: bool = False
+    ) -> int:
         """Listen, and return the port. Raises OSError."""
         accept: Callable[[], asyncio.Protocol] = partial(OtlpGrpcConnection, self)
         if tls is not None:
             refuse = partial(TurnedAway, reason=_ONLY_TLS)
             accept = TlsListener(lambda: tls.material.http2).accepting(accept, refuse)
-        self._listening = await listen(accept, host, port, backlog=4096)
+        self._listening = await listen(accept, host, port, backlog=4096, is_shared=is_shared)
         return self._listening.address[1]
 
     async def stop(self) -> None:

@@ -14,6 +14,7 @@ from starlette.types import Receive, Scope, Send
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.exchange import (
+    BACKUP_PATH,
     CHANGE_RECEIVER_PATH,
     NODE_REPORT_PATH,
     PARTIAL_PATH,
@@ -35,6 +36,7 @@ from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
     SsGovernError,
+    UnavailableError,
     UnsupportedTypeError,
 )
 from ssgovern.model import DEFAULT_NAMESPACE
@@ -66,7 +68,7 @@ def body_bytes_max(_method: str, path: str) -> int:
     """Return the size limit of a request's body."""
     return (
         _QUESTION_BYTES_MAX
-        if path in (QUERY_PATH, PARTIAL_PATH, TEST_RECEIVER_PATH, CHANGE_RECEIVER_PATH)
+        if path in (QUERY_PATH, PARTIAL_PATH, TEST_RECEIVER_PATH, CHANGE_RECEIVER_PATH, BACKUP_PATH)
         else limits.TELEMETRY_BODY_BYTES_MAX
     )
 
@@ -81,6 +83,7 @@ class CollectorApp:
         federation: Federation,
         test_receiver: Callable[[bytes], Awaitable[bytes]],
         change_receiver: Callable[[bytes], Awaitable[bytes]],
+        backup: Callable[[bytes], Awaitable[bytes]],
     ) -> None:
         self._intake = intake
         self._membership = membership
@@ -91,7 +94,9 @@ class CollectorApp:
             TEST_RECEIVER_PATH: test_receiver,
             CHANGE_RECEIVER_PATH: change_receiver,
             NODE_REPORT_PATH: self._store_for_node,
+            BACKUP_PATH: backup,
         }
+        self.is_shared = False
 
     async def _store_for_node(self, body: bytes) -> bytes:
         with self._intake.room("report") as reserve:
@@ -136,6 +141,8 @@ class CollectorApp:
             return text_response("the nodes have not admitted this collector: see its log", 503)
         if method != "POST" or not (path in _SIGNALS or path in self._queries):
             raise NotFoundError(_PATHS)
+        if self.is_shared and path.startswith("/ssg/"):
+            raise UnavailableError("several processes share this port: use the port of one")
         if is_of_browser(headers):
             raise PermissionDeniedError("this port is for programs, not for web pages")
         token = token_in(headers.get("authorization", ""))

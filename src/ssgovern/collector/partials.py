@@ -79,6 +79,8 @@ class PartialAnswer(BaseModel):
     logs: list[LogLine] = []
     tallies: list[records.LogTally] = []
     names: list[str] = []
+    origins: list[str] = []
+    """The ids of the directories whose counts this collector holds."""
     collectors: list[CollectorState] = []
     totals: list[CallTotal] = []
     notable: list[records.NotableTrace] = []

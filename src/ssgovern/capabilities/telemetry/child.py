@@ -1,7 +1,7 @@
-"""Runs a collector as the child of a node, and starts it again when it ends.
+"""Runs a collector as the child of a node or of another collector, and restarts it when it ends.
 
 The child reads its instructions from standard input and stops at the end of that input, so it ends
-with the node even after `kill -9`. Invariant: nothing that happens to the child stops the node.
+with its parent even after `kill -9`. Invariant: nothing that happens to it stops the parent.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ import logging
 import socket
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from importlib.util import find_spec
+from typing import Any
 
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
@@ -30,17 +31,15 @@ log = logging.getLogger("ssgovern.telemetry")
 NOT_INSTALLED = "the collector needs more packages: pip install '.[telemetry]' in a checkout"
 
 _PROGRAM = (
-    "import os, sys; os.nice(5); sys.path[:] = sys.argv[1:]; "
+    "import os, sys; os.nice(int(sys.argv[1])); sys.path[:] = sys.argv[2:]; "
     "from ssgovern.collector.as_child import main; main()"
 )
-"""The child's program. It lowers its own priority, so that the node runs first when both need the
-same core.
-"""
 _POLL_S = 0.25
 _STOP_S = 5.0
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.5, 60.0
 
 _Context = RunContext[TelemetryService, TelemetrySettings]
+Instructions = dict[str, Any]
 
 
 def is_installed() -> bool:
@@ -87,7 +86,13 @@ async def run(context: _Context) -> AsyncIterator[None]:
     async with AsyncExitStack() as stack:
         loop = asyncio.get_running_loop()
         if service.has_child:
-            task = loop.create_task(_supervise(context, address), name="collector")
+            nodes = context.access.nodes
+            assert nodes is not None, "`open_access` gives them to every node"
+            node = {"address": address, "advertised": config.advertised(address[1])}
+            given = instructions_for(config, is_clustered=config.is_clustered, **node)
+            # The collector has a lower priority, so that the node runs first on a shared core.
+            supervising = supervise(lambda: given | {"keys": [*map(bytes.hex, nodes.keys())]}, 5)
+            task = loop.create_task(supervising, name="collector")
             stack.push_async_callback(cancelled, task)
         elif context.settings.start == "always":
             log.error(NOT_INSTALLED)
@@ -102,13 +107,14 @@ async def run(context: _Context) -> AsyncIterator[None]:
         yield
 
 
-async def _supervise(context: _Context, address: tuple[str, int]) -> None:
+async def supervise(instructions: Callable[[], Instructions], niceness: int = 0) -> None:
+    """Keep a collector running until cancelled. It is restarted when its instructions change."""
     loop = asyncio.get_running_loop()
     pause_s = _PAUSE_S_MIN
     while True:
         started_s = loop.time()
         try:
-            why = await _run_once(context, address)
+            why = await _run_once(instructions, niceness)
         except OSError as error:
             why = f"could not be started: {error}"
         if loop.time() - started_s > _PAUSE_S_MAX:
@@ -118,15 +124,13 @@ async def _supervise(context: _Context, address: tuple[str, int]) -> None:
         pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
 
-async def _run_once(context: _Context, address: tuple[str, int]) -> str:
+async def _run_once(instructions: Callable[[], Instructions], niceness: int) -> str:
     """Run the child until it ends; return why it did."""
-    nodes = context.access.nodes
-    assert nodes is not None, "`open_access` gives them to every node"
-    keys = nodes.keys()
+    given = instructions()
     # Use Popen, because starting a process through the event loop would copy the node's memory. The
     # child gets its own session, so that Ctrl-C reaches only the node, which then stops the child.
     child = subprocess.Popen(
-        [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
+        [sys.executable, "-P", "-c", _PROGRAM, str(niceness), *sys.path],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         bufsize=0,
@@ -134,9 +138,9 @@ async def _run_once(context: _Context, address: tuple[str, int]) -> str:
     )
     assert child.stdin is not None, "it was started with a pipe"
     try:
-        child.stdin.write(_instructions(context.config, address, keys))
+        child.stdin.write(json.dumps(given).encode() + b"\n")
         while child.poll() is None:
-            if nodes.keys() != keys:
+            if instructions() != given:
                 return "needs the new cluster secret"
             await asyncio.sleep(_POLL_S)
         return f"ended with status {child.returncode}"
@@ -152,13 +156,7 @@ async def _run_once(context: _Context, address: tuple[str, int]) -> str:
             child.poll()
 
 
-def _instructions(config: ServerConfig, address: tuple[str, int], keys: Sequence[bytes]) -> bytes:
+def instructions_for(config: ServerConfig, **more: object) -> Instructions:
+    """Return the instructions for `as_child.collector_of`."""
     sections = {"node", "listen", "tls", "log", "data_dir", "telemetry"}
-    instructions = {
-        "config": config.model_dump(include=sections, exclude_unset=True),
-        "address": address,
-        "advertised": config.advertised(address[1]),
-        "is_clustered": config.is_clustered,
-        "keys": [key.hex() for key in keys],
-    }
-    return json.dumps(instructions).encode() + b"\n"
+    return {"config": config.model_dump(include=sections, exclude_unset=True), **more}

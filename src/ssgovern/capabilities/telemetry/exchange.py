@@ -34,6 +34,9 @@ TEST_RECEIVER_PATH = "/ssg/v1/test-receiver"
 """A request to this path sends a test message to the alarm receiver named in its body."""
 CHANGE_RECEIVER_PATH = "/ssg/v1/change-receiver"
 """A request to this path stores or removes the alarm receiver in its body."""
+BACKUP_PATH = "/ssg/v1/backup"
+"""A request to this path gets a piece of a copy of one of `BACKUP_FILES`."""
+BACKUP_FILES = ("counts.duckdb", "metrics.duckdb")
 
 
 class AnswerBytes:

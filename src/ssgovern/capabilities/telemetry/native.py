@@ -66,6 +66,13 @@ def _query(call: NativeRequest[pb.TelemetryQueryRequest]) -> None:
     call.wait(ask, then=reply)
 
 
+def _backup(call: NativeRequest[pb.TelemetryQueryRequest]) -> None:
+    call.wait(
+        lambda: call.service.backup_piece(call.cluster_client, call.request),
+        then=lambda piece: call.reply(pb.TelemetryQueryResponse(answer_json=piece)),
+    )
+
+
 def _clients(call: NativeRequest[pb.ServiceClientsRequest]) -> None:
     if call.try_admit():
         service: TelemetryService = call.service
@@ -85,6 +92,9 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "query": NativeOperation(pb.TelemetryQueryRequest, _query, ""),
     "admit": NativeOperation(
         pb.AdmitCollectorRequest, _admit, "telemetry-collect", _about_collectors
+    ),
+    "backup": NativeOperation(
+        pb.TelemetryQueryRequest, _backup, "telemetry-collect", _about_collectors
     ),
     "sender_rights": NativeOperation(
         pb.SenderRightsRequest, _sender_rights, "telemetry-collect", _about_collectors

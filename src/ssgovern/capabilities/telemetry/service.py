@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.exchange import QUERY_PATH, AnswerBytes, post
+from ssgovern.capabilities.telemetry.exchange import BACKUP_PATH, QUERY_PATH, AnswerBytes, post
 from ssgovern.errors import (
     OverloadedError,
     Retry,
@@ -222,6 +222,14 @@ class TelemetryService:
             except (UnavailableError, UnauthenticatedError, ShuttingDownError) as error:
                 why = error.message
         raise UnavailableError(why)
+
+    async def backup_piece(self, client: ClusterClient, request: pb.TelemetryQueryRequest) -> bytes:
+        """Pass a request of `telemetry backup` to the collector whose id is its `kind`."""
+        with as_final():
+            for each in await self.collectors(client):
+                if each.id == request.kind and each.is_available:
+                    return await self.post(each, BACKUP_PATH, request.query_json, 10_000)
+            raise UnavailableError(f"the collector {request.kind[:100]} is down")
 
     async def post(
         self, collector: pb.CollectorAddress, path: str, body: bytes, timeout_ms: int

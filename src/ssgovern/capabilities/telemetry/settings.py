@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Annotated, Literal
 from urllib.parse import urlsplit
 
@@ -11,6 +12,11 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_any, without_brackets
 from ssgovern.server.node.config import values
 from ssgovern.server.node.config.keys import Allowed, Section
+
+
+def process_directory(directory: Path, number: int) -> Path:
+    """Return where one of a collector's processes keeps its data. The first has the number 1."""
+    return directory if number == 1 else directory / f"process-{number}"
 
 
 def _hosts_or_nothing(text: str) -> str:
@@ -84,6 +90,10 @@ class TelemetrySettings(Section):
     skywalking_port: Annotated[
         int, Field(ge=0, le=65535, description="port for SkyWalking's agents, often 11800; 0: off")
     ] = 0
+    processes: Annotated[
+        int,
+        Field(ge=1, le=16, description="if several, each has a port after http_port"),
+    ] = 1
     dir: Annotated[
         str,
         AfterValidator(values.path_or_nothing),
@@ -143,6 +153,9 @@ class TelemetrySettings(Section):
     victorialogs_url: Annotated[
         BaseUrl, Field(description="keep spans and logs in this VictoriaLogs; empty: in dir")
     ] = ""
+    victorialogs_write_url: Annotated[
+        BaseUrl, Field(description="write them to this vlagent; empty: to victorialogs_url")
+    ] = ""
     victorialogs_headers_file: Annotated[
         HeadersFile, Field(description="file with HTTP headers for VictoriaLogs, one a line")
     ] = ""
@@ -158,3 +171,8 @@ class TelemetrySettings(Section):
     forward_headers_file: Annotated[
         HeadersFile, Field(description="file with HTTP headers for the receiver, one a line")
     ] = ""
+
+    @property
+    def process_ports(self) -> range:
+        """The HTTP port of each process, if there are several."""
+        return range(self.http_port + 1, self.http_port + self.processes + (self.processes > 1))

@@ -29,7 +29,7 @@ def claiming_shared_ports(config: ServerConfig) -> Iterator[None]:
                 hosts["0.0.0.0"] = None
             for host in hosts:
                 try:
-                    _claim(host, section.shared_port, claims)
+                    claim_port(host, section.shared_port, claims)
                 except OSError as error:
                     if error.errno == errno.EADDRINUSE:
                         raise ConfigError(
@@ -42,7 +42,8 @@ def claiming_shared_ports(config: ServerConfig) -> Iterator[None]:
         yield
 
 
-def _claim(host: str, port: int, claims: ExitStack) -> None:
+def claim_port(host: str, port: int, claims: ExitStack) -> None:
+    """Hold one port until `claims` is closed. Raises OSError."""
     addresses = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     for family, _, _, _, address in dict.fromkeys(addresses):
         # Another product's server may listen with SO_REUSEPORT too, as those of gRPC do.

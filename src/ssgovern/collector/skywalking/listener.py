@@ -14,8 +14,6 @@ from ssgovern.model import instance_id
 from ssgovern.server.node.tls.ports import NodeTls
 
 _OPTIONS = (
-    # Fail if the port is taken. By default, gRPC would share it with another collector.
-    ("grpc.so_reuseport", 0),
     ("grpc.max_receive_message_length", telemetry_limits.TELEMETRY_BODY_BYTES_MAX),
     # Use a fixed flow-control window, which limits how much gRPC buffers for calls that have not
     # been admitted yet.
@@ -31,13 +29,15 @@ class GrpcListener:
     Call `start` until it succeeds, and `stop` at the end, both on the collector's event loop.
     """
 
-    def __init__(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
+    def __init__(self, handlers: Sequence[grpc.GenericRpcHandler], *, is_shared: bool) -> None:
         self._handlers = handlers
+        # By default, gRPC would share the port with any other collector.
+        self._options = (*_OPTIONS, ("grpc.so_reuseport", int(is_shared)))
         self._server: grpc.aio.Server | None = None
 
     async def start(self, hosts: Sequence[str], port: int, tls: NodeTls | None) -> int:
         """Listen, and return the port. Raises OSError."""
-        server = grpc.aio.server(handlers=self._handlers, options=_OPTIONS)
+        server = grpc.aio.server(handlers=self._handlers, options=self._options)
         credentials = None if tls is None else _credentials(tls)
         try:
             for host in ("::",) if "::" in hosts else hosts:

@@ -77,10 +77,12 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
     all on the collector's event loop.
     """
 
-    def __init__(self, intake: Intake, membership: CollectorMembership) -> None:
+    def __init__(
+        self, intake: Intake, membership: CollectorMembership, *, is_shared: bool = False
+    ) -> None:
         self._intake = intake
         self._membership = membership
-        self._listener = GrpcListener([self])
+        self._listener = GrpcListener([self], is_shared=is_shared)
         self.registrations = RegistryCopy(membership.registry)
         self.backlog = AgentBacklog(intake, self.registrations)
         self._readers: dict[str, _Reader] = {

@@ -51,6 +51,8 @@ from ssgovern.collector.store.naming import InstancePlaces, NameNumbers, own_ser
 FILE = "counts.duckdb"
 FIRST_CALL = "first call"
 """The name under which the table `marks` stores the time of the earliest call."""
+ORIGIN = "origin "
+"""A mark with this prefix has the id of another directory whose counts are in this file."""
 NAME_USED_S = 2 * DAY_S + HOUR_S
 """How long a numeric id can stay in use, counted from its `since_s` in the tables of names.
 
@@ -187,6 +189,11 @@ class CountStore:
         """Open or create the file now, rather than at its first use."""
         with self.database.writing():
             pass
+
+    def origins(self) -> list[str]:
+        """Return the ids of the other directories whose counts were restored or moved here."""
+        self.open()
+        return [each.removeprefix(ORIGIN) for each in self._marks if each.startswith(ORIGIN)]
 
     def _load(self, connection: Connection) -> None:
         """Create any missing tables, and load the in-memory state from the database file.

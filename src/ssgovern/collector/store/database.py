@@ -13,6 +13,7 @@ import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import duckdb
@@ -43,7 +44,7 @@ class Database:
     def __init__(
         self, path: str, memory_bytes: int, prepare: Callable[[Connection], None], wal_bytes: int
     ) -> None:
-        self._path = path
+        self.path = path
         self._prepare = prepare
         self._config: dict[str, Any] = {
             "memory_limit": f"{memory_bytes}B",
@@ -72,7 +73,7 @@ class Database:
             raise StorageFailedError(_first_line(error)) from error
 
     def _open(self) -> Connection:
-        connection = duckdb.connect(self._path, config=self._config)
+        connection = duckdb.connect(self.path, config=self._config)
         try:
             self._prepare(connection)
         except BaseException:
@@ -147,6 +148,21 @@ class Database:
             if is_late.is_set():
                 raise DeadlineExceededError(f"the query takes too long: {_NARROW}") from None
             raise UnavailableError(f"the store cannot be read: {_first_line(error)}") from error
+
+    def copy_to(self, path: str, mark: str) -> None:
+        """Write a snapshot with one more mark to a new file. Raises UnavailableError."""
+        quoted = path.replace("'", "''")
+        try:
+            with self._reader() as reader:
+                reader.execute(f"attach '{quoted}' as saved")
+                reader.execute(f"begin; copy from database {Path(self.path).stem} to saved")
+                reader.execute("insert or ignore into saved.marks values (?, 0)", [mark])
+                reader.execute("commit; checkpoint saved")
+        except duckdb.Error as error:
+            raise UnavailableError(f"the store cannot be copied: {_first_line(error)}") from error
+        finally:
+            with self._reader() as reader:
+                reader.execute("detach database if exists saved")
 
     @contextmanager
     def _reader(self) -> Iterator[Connection]:

@@ -12,7 +12,7 @@ from ssgovern.errors import ConfigError
 
 FORMAT = 2
 """Format 1 lacks only tables, which the stores create. Its readers fail on retried attempts."""
-_FILE = "collector.json"
+IDENTITY_FILE = "collector.json"
 _BUDGET_MIB_MIN, _BUDGET_MIB_MAX = 64, 32 << 10
 
 
@@ -52,7 +52,7 @@ class CollectorDirectory:
             ) from error
 
     def _identity(self, random_bytes: Callable[[int], bytes], metrics_bytes: int) -> str:
-        file = self.path / _FILE
+        file = self.path / IDENTITY_FILE
         if not file.exists():
             self._write_identity(random_bytes(6).hex(), budget_for(self.free_bytes, metrics_bytes))
         try:
@@ -71,12 +71,12 @@ class CollectorDirectory:
         return id_
 
     def _write_identity(self, id_: str, budget_bytes: int) -> None:
-        draft = (self.path / _FILE).with_suffix(".tmp")
+        draft = (self.path / IDENTITY_FILE).with_suffix(".tmp")
         with draft.open("w") as out:
             json.dump({"format": FORMAT, "id": id_, "disk_bytes": budget_bytes}, out)
             out.flush()
             os.fsync(out.fileno())
-        draft.rename(self.path / _FILE)
+        draft.rename(self.path / IDENTITY_FILE)
         os.fsync(self._lock)
 
     @property

@@ -97,8 +97,11 @@ class VictoriaRecords:
     disk_bytes = 0
     history = RecordHistory()
 
-    def __init__(self, remote: RemoteSystem, wall_ms: Callable[[], int]) -> None:
+    def __init__(self, remote: RemoteSystem, wall_ms: Callable[[], int], agent: str = "") -> None:
+        """`agent` is the URL of a vlagent, which then receives the writes."""
         self._remote = remote
+        self._inserts = RemoteSystem(agent or remote.url)
+        self._inserts.headers = remote.headers
         self._wall_ms = wall_ms
         self._written_s: RecentTable[int, int] = RecentTable(_EMITTERS_MAX)
         """When each emitter was last written."""
@@ -114,6 +117,7 @@ class VictoriaRecords:
 
     def close(self) -> None:
         self._remote.close()
+        self._inserts.close()
 
     # --- writing ---------------------------------------------------------------------------
 
@@ -134,7 +138,7 @@ class VictoriaRecords:
         body, began_ms = "".join(lines).encode(), self._wall_ms()
         try:
             headers = {"content-type": "application/stream+json"}
-            reply = self._remote.post(_INSERT, body, headers, _WRITE_S, 1 << 20)
+            reply = self._inserts.post(_INSERT, body, headers, _WRITE_S, 1 << 20)
             if not 200 <= reply.status < 300:
                 raise UnavailableError(reply.why)
         except SsGovernError as error:

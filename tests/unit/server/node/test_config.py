@@ -78,6 +78,8 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "node.zone": "z",
         "telemetry.start": "never",
         "telemetry.victorialogs_url": "http://127.0.0.1:9428",
+        "telemetry.victorialogs_write_url": "http://127.0.0.1:9429",
+        "telemetry.processes": 2,
         "telemetry.forward_url": "https://127.0.0.1/otlp",
         "telemetry.forward_signals": "traces,logs",
         "telemetry.disk_bytes": 1 << 30,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ssgovern.capabilities.telemetry.commands.backup import backup, restore
 from ssgovern.capabilities.telemetry.commands.metrics import metrics
 from ssgovern.capabilities.telemetry.commands.queries import COMMANDS
 from ssgovern.capabilities.telemetry.commands.rule_counts import rules
@@ -18,7 +19,6 @@ from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import print_facts
 from ssgovern.errors import ConfigError
 from ssgovern.runtime.container import describe_probe
-from ssgovern.sdk.telemetry.collectors import COLLECTORS
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.telemetry.answers import CollectorState
@@ -41,6 +41,7 @@ _KEYS = {
     "telemetry.http_port": "Port for OTLP/HTTP and the SDK.  [default: 4318]",
     "telemetry.grpc_port": "Port for OTLP/gRPC.  [default: 4317]",
     "telemetry.skywalking_port": "Port for SkyWalking's agents, usually 11800.  [default: off]",
+    "telemetry.processes": "If several, each also has a port after --http-port.  [default: 1]",
     "telemetry.dir": "Directory for its data.  [default: ss-govern-telemetry]",
     "telemetry.records_hours": "How long spans and logs are kept.  [default: 72]",
     "telemetry.counts_days": "How long counts and samples are kept.  [default: 90]",
@@ -53,6 +54,7 @@ _KEYS = {
     "telemetry.metrics_disk_bytes": "Further disk space for those.  [default: 2 GiB]",
     "telemetry.receivers_file": "TOML file that defines where the messages of alarms go.",
     "telemetry.victorialogs_url": "Keep spans and logs in this VictoriaLogs.",
+    "telemetry.victorialogs_write_url": "Write them to this vlagent instead.",
     "telemetry.victorialogs_headers_file": "File with HTTP headers for it, one a line.",
     "telemetry.forward_url": "Also send telemetry to this OTLP/HTTP receiver.",
     "telemetry.forward_signals": "Signals to forward.  [default: traces,logs,metrics]",
@@ -83,7 +85,9 @@ def _with_key_options(command: Callable[..., int]) -> Callable[..., int]:
     return command
 
 
-@click.group(invoke_without_command=True, commands=[*COMMANDS, rules, metrics], epilog=_HELP)
+@click.group(
+    invoke_without_command=True, commands=[*COMMANDS, rules, metrics, backup, restore], epilog=_HELP
+)
 @click.option(
     "-s",
     "--server",
@@ -136,44 +140,36 @@ def telemetry(
 async def _collect(
     config: ServerConfig, server: str, token_file: str | None, *, insecure: bool
 ) -> int:
+    from ssgovern.capabilities.telemetry.child import instructions_for
     from ssgovern.cli.interrupt import stop_requested
-    from ssgovern.collector.process import Collector, CollectorPlan
-    from ssgovern.runtime.real import RealRuntime
+    from ssgovern.collector.as_child import collector_of
     from ssgovern.runtime.tasks import cancelled
-    from ssgovern.sdk.client.connecting.credentials import read_token
-    from ssgovern.sdk.client.registry import connect
-    from ssgovern.server.node.tls.ports import NodeTls
 
-    runtime, settings = RealRuntime(), config.section("telemetry")
+    settings = config.section("telemetry")
     settings = settings.model_copy(
         update={"host": settings.host or "127.0.0.1", "dir": settings.dir or "ss-govern-telemetry"}
     )
+    listen = config.listen.model_copy(update={"insecure": insecure or config.listen.insecure})
+    config = config.model_copy(update={"telemetry": settings, "listen": listen})
     if config.tls.ca and not config.tls.cert:
         raise ConfigError("nodes with TLS need collectors with TLS: give --tls-cert and --tls-key")
     own = config.tls.cert, config.tls.key
     describe_probe(settings.host.split(",")[0], settings.http_port, "/healthz/ready", *own)
-    tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
-    registry = connect(
-        server,
-        namespace=COLLECTORS.namespace,
-        client_name="ss-govern telemetry",
-        tls=tls or False,
-        token=read_token(token_file) if token_file else None,
-    )
+    instructions = instructions_for(config, server=server, token_file=token_file)
 
     def on_ready(state: CollectorState) -> None:
-        scheme = "https" if tls else "http"
+        scheme = "https" if config.tls.cert else "http"
+        host, _, port = state.http_address.rpartition(":")
         facts = {
             "collector": f"{state.id}, ready",
-            "OTLP/HTTP": f"{scheme}://{state.http_address}",
+            "OTLP/HTTP": f"{scheme}://{host}:{settings.http_port or port}",
             "OTLP/gRPC": state.grpc_address,
             "data": str(Path(settings.dir).resolve()),
         }
         print_facts(facts)
         print(end="", flush=True)
 
-    plan = CollectorPlan(settings, insecure or config.listen.insecure)
-    running = asyncio.create_task(Collector(plan, registry, runtime, tls).run(on_ready))
+    running = asyncio.create_task(collector_of(config, instructions).run(on_ready))
     async with stop_requested() as stop:
         running.add_done_callback(lambda _: stop.set())
         await stop.wait()

@@ -178,7 +178,7 @@ class NodeTls:
         )
         self.reloads = 0
         self.reloads_failed = 0
-        self._port = 0
+        self._ports: tuple[int, ...] = ()
         self._hosts: tuple[str, ...] = ()
         self._timer: asyncio.TimerHandle | None = None
         self._warned_ms = 0
@@ -191,15 +191,15 @@ class NodeTls:
         """Whether the certificate in use has expired."""
         return self.material.facts.not_after.timestamp() * 1000.0 <= self._wall_ms()
 
-    def set_here(self, port: int, hosts: Iterable[str]) -> None:
-        """Record this node's own listen port and hosts."""
-        self._port, self._hosts = port, tuple(map(folded, hosts))
+    def set_here(self, port: int, hosts: Iterable[str], *more_ports: int) -> None:
+        """Record the ports and hosts at which this node's own certificate is shown."""
+        self._ports, self._hosts = (port, *more_ports), tuple(map(folded, hosts))
 
     def trust(self, host: str, port: int) -> Trust:
         """Return how to verify the server at an address (`transport.tls.TlsDialler`)."""
         hosts = self._hosts
         near = is_loopback(host) and any(is_any(each) or is_loopback(each) for each in hosts)
-        if port == self._port and (near or folded(host) in hosts):
+        if port in self._ports and (near or folded(host) in hosts):
             return Trust(self.material.myself, host)
         return Trust(self.material.dialling, host)
 

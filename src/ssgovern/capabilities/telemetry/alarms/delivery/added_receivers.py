@@ -31,7 +31,7 @@ def change_receiver(path: Path, change: ReceiverChange) -> None:
         tables = tomllib.loads(path.read_text("utf-8")) if path.exists() else {}
         tables.pop(change.name, None)
         content = _checked(tables | ({change.name: change.table} if change.table else {}))
-        draft = path.with_suffix(".new")
+        draft = path.with_suffix(f".new{os.getpid()}")  # A collector's processes share the file.
         with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
             file.write(content)
             file.flush()
