@@ -13,7 +13,7 @@ from pathlib import Path
 
 import duckdb
 
-from benchmarks.company.agents import PERIOD_S, Agents
+from benchmarks.company.agents import METRICS_PERIOD_S, PERIOD_S, Agents
 from benchmarks.company.plan import Company
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.deliveries import TelemetryDelivery, batch_of
@@ -59,7 +59,8 @@ def write_history(directory: Path, company: Company, hours: int) -> int:
                 create or replace temp table fine as
                 select time_s - {now_s} + at_s as time_s, id, if({is_renamed}, {_OLD}, 0) as old,
                     {now_s} - (hash({service}) % {DAY_S})::bigint as deployed_s, {varied}
-                from {kind}s_10s join {kind}_names using (id), range(0, 300, {each_s}) t(at_s);
+                from {kind}s_10s join {kind}_names using (id), range(0, 300, {each_s}) t(at_s)
+                where time_s >= {now_s};
                 delete from {kind}s_10s;
                 insert into {kind}_names select * replace (id + {_OLD} as id, {renamed})
                 from {kind}_names where {is_renamed}""")
@@ -94,7 +95,9 @@ def write_history(directory: Path, company: Company, hours: int) -> int:
 def _send_sample(directory: Path, company: Company, now_s: int) -> None:
     agents, book = Agents(company, now_s - DAY_S), AddressBook()
     store = CountStore(directory, 1 << 30)
-    rounds = [("metrics", now_s), *(("traces", e) for e in range(now_s, now_s + _SENT_S, PERIOD_S))]
+    # A running total, such as the processor time, has a rate only from its second export.
+    rounds = [("metrics", now_s - METRICS_PERIOD_S), ("metrics", now_s)]
+    rounds += [("traces", each) for each in range(now_s, now_s + _SENT_S, PERIOD_S)]
     with closing(store.database):
         for signal, at_s in rounds:
             for first in range(0, len(agents.programs), 500):
