@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Any, TypeVar, TypeVarTuple
@@ -48,6 +49,11 @@ A = TypeVar("A", bound=TelemetryAnswer)
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
+_SWITCH_S, _QUERY_SWITCH_S = sys.getswitchinterval(), 0.001
+"""DuckDB takes the interpreter's lock many times in one query, and in a busy collector it waits for
+the switch interval each time.
+"""
+
 _QUERIES = QUERIES | {NotableQuery.kind: NotableQuery}
 
 
@@ -81,29 +87,35 @@ class Federation:
 
         Raises SsGovernError.
         """
-        return await self._answer(query, query.question(self._wall_ms(), None))
+        return await self._answer(query, query.question(self._wall_ms(), None), lambda e: e)
 
     async def answer_json(self, body: bytes) -> bytes:
         """Answer a node's question."""
         query, question = parse_question(body)
-        return await self._in_thread(encoded_answer, query, await self._answer(query, question))
+        return await self._answer(query, question, lambda each: encoded_answer(query, each))
 
     async def partial_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the local stores."""
         return await self._in_thread(_json_of, await self._own_partial(*parse_question(body)))
 
-    async def _answer(self, query: TelemetryQuery[A], question: Question) -> A:
+    async def _answer(
+        self, query: TelemetryQuery[A], question: Question, finish: Callable[[A], T]
+    ) -> T:
+        # All of this is one job, because each job waits for the event loop and for a free thread.
+        def conclude(now_ms: int) -> TelemetryQuery[A] | T:
+            return follow_up(query, partials) or finish(merged(query, partials, missing, now_ms))
+
+        missing: list[MissingCollector] = []
         with self._answers.share() as reserve:
-            partials, missing = await self._gather(query, question, reserve)
-            if (second := await self._in_thread(follow_up, query, partials)) is not None:
-                changes = {"kind": second.kind, "query": second.model_dump(exclude_defaults=True)}
-                query, question = (
-                    second,
-                    question.model_copy(update={**changes, "focus": second.focus}),
-                )
+            while True:
                 partials, also = await self._gather(query, question, reserve)
                 missing = list({each.id: each for each in missing + also}.values())
-            return await self._in_thread(merged, query, partials, missing, self._wall_ms())
+                outcome = await self._in_thread(conclude, self._wall_ms())
+                if not isinstance(outcome, TelemetryQuery):
+                    return outcome
+                query = outcome
+                changes = {"kind": query.kind, "query": query.model_dump(exclude_defaults=True)}
+                question = question.model_copy(update={**changes, "focus": query.focus})
 
     async def _gather(
         self, query: TelemetryQuery[Any], question: Question, reserve: Callable[[int], None]
@@ -174,10 +186,13 @@ class Federation:
         if self._waiting >= limits.TELEMETRY_QUERIES_MAX + limits.TELEMETRY_COLLECTORS_MAX:
             raise OverloadedError("too many queries are waiting in the collector: try again")
         self._waiting += 1
+        sys.setswitchinterval(_QUERY_SWITCH_S)
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, function, *args)
         finally:
             self._waiting -= 1
+            if not self._waiting:
+                sys.setswitchinterval(_SWITCH_S)
 
 
 def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:

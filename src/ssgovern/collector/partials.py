@@ -30,7 +30,6 @@ from ssgovern.collector.store.count_reads import (
     RouteTally,
     SampleTally,
     read_calls,
-    read_first_call_s,
     read_losses,
     read_routes,
     read_samples,
@@ -122,8 +121,7 @@ def _read(
         partial.thinned_until_ms = state.thinned_until_ms
     match query:
         case queries.CallsQuery():
-            plan, partial.calls = read_calls(counts, scope, query)
-            partial.first_call_s = read_first_call_s(counts)
+            plan, partial.calls, partial.first_call_s = read_calls(counts, scope, query)
             _widen(partial, plan)
             if isinstance(query, queries.VersionsQuery):
                 partial.signs = read_signs(counts, scope, query)

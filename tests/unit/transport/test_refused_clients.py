@@ -63,7 +63,8 @@ def logged(caplog: pytest.LogCaptureFixture, by: str) -> list[str]:
 
 def refusal_of(address: str, **options: Any) -> str:
     with grpc.insecure_channel(address) as channel:
-        call = channel.unary_unary("/a.B/C").future(b"x" * 100_000, timeout=60, **options)
+        method: Any = channel.unary_unary("/a.B/C")
+        call = method.future(b"x" * 100_000, timeout=60, **options)
         return f"{call.code().name}: {call.details()}"
 
 

@@ -132,8 +132,8 @@ def row_source(
 
 def read_calls(
     database: Database, scope: QueryScope, query: queries.CallsQuery[Any]
-) -> tuple[ReadPlan, list[CallTally]]:
-    """Return the histograms that answer a query."""
+) -> tuple[ReadPlan, list[CallTally], int | None]:
+    """Return the histograms that answer a query, and the time of the earliest call ever stored."""
     points = (
         query.points if isinstance(query, queries.CallSeriesQuery | queries.OutcomesQuery) else 0
     )
@@ -172,7 +172,8 @@ def read_calls(
                 from cells group by all)
             select caller, callee, label, version, source, step, if(failed, calls, 0), buckets, ns
             from lists join kinds using (kind)"""
-        return plan, [CallTally(*row) for row in fetch(reader, sql, names.values)]
+        tallies = [CallTally(*row) for row in fetch(reader, sql, names.values)]
+        return plan, tallies, marks_of(reader).get(FIRST_CALL)
 
 
 def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Conditions) -> str:
@@ -269,12 +270,6 @@ def read_signs(
         return [SignCount(*row) for row in fetch(reader, sql, wanted.values)]
 
 
-def read_first_call_s(database: Database) -> int | None:
-    """Return the time of the earliest call that was ever stored."""
-    with database.reading() as reader:
-        return marks_of(reader).get(FIRST_CALL)
-
-
 def read_samples(
     database: Database, scope: QueryScope, query: queries.SamplesQuery[Any]
 ) -> tuple[ReadPlan, list[SampleTally]]:
@@ -297,9 +292,17 @@ def read_samples(
             names.among(focus.services, "service")
         senders = []
         if focus.ranked_by or (is_of_machines and focus.has_placement):
+            # Looking for one series of each sender costs far less than listing those of all rows.
+            # The other series matter only if that one is missing.
             sql = f"""
-                select distinct machine, service, instance from sample_names
-                where {names} and id in (select distinct id from ({rows}))"""
+                with senders as materialized (
+                    select machine, service, instance, max(id) as id, list(id) as ids
+                    from sample_names where {names} group by all),
+                seen as materialized (select distinct id from ({rows}) join senders using (id)),
+                others as (
+                    select id as sender, unnest(ids) as id from senders anti join seen using (id))
+                select machine, service, instance from senders where id in (
+                    from seen union all select sender from ({rows}) join others using (id))"""
             senders = [
                 SampleTally(machine, service, instance, "", "", [])
                 for machine, service, instance in fetch(reader, sql, names.values)

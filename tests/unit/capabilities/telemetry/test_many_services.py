@@ -227,3 +227,45 @@ def test_the_latest_deployments_are_listed_whatever_their_names(tmp_path: Path) 
         scope = ChangeScope(namespace="default", services=[], since_ms=since_ms, until_ms=NOW_MS)
         found = asyncio.run(from_calls(ask, scope, 2))
     assert ([each.service for each in found.changes], found.more) == (["s29", "s28"], True)
+
+
+def test_only_the_searched_services_are_looked_up_in_earlier_calls(tmp_path: Path) -> None:
+    """A service that returns with its old version is no deployment, and a new one is."""
+    with closing(Stores(tmp_path)) as stores:
+        shown = {f"s{n:02}": ((400, "v1"), (90, "v1"), (50 - n, "v2")) for n in range(30)}
+        shown |= {"returned": ((400, "v1"), (5, "v1")), "new": ((10, "v1"),)}
+        made = [
+            calls(name, [0.1], NOW_MS - 60_000 * ago, version=version)
+            for name, some in shown.items()
+            for ago, version in some
+        ]
+        stores.send("report", report("web", calls=made))
+        stores.maintain(60)
+        asked = []
+
+        async def ask(query: Any) -> Any:
+            asked.append(query)
+            return stores.ask(query)
+
+        since_ms = NOW_MS - 6 * 3_600_000
+        scope = ChangeScope(namespace="default", services=[], since_ms=since_ms, until_ms=NOW_MS)
+        found = asyncio.run(from_calls(ask, scope))
+    assert [each.service for each in found.changes] == [
+        "new",
+        *(f"s{n}" for n in range(29, 10, -1)),
+    ]
+    assert (found.more, len(asked[1].focus.services)) == (True, 23)
+
+
+def test_a_sender_is_listed_for_any_series_in_the_range(tmp_path: Path) -> None:
+    """Its newest series may have ended, and one whose series have all ended is left out."""
+    with closing(Stores(tmp_path)) as stores:
+        for service, name, ago_s in (
+            *(("live", "jvm.a", 10), ("partly", "jvm.a", 800), ("gone", "jvm.a", 2_000)),
+            *(("partly", "jvm.b", 2_000), ("gone", "jvm.b", 2_000)),
+        ):
+            sample = {"time_ms": NOW_MS - 1000 * ago_s, "name": name}
+            stores.send("report", report(service, instance="a", machine="m", samples=[sample]))
+        ranked = q.RuntimesQuery().focused(ranked_by=["core"], names=["jvm.cpu.time"])
+        assert [each.service for each in stores.ask(ranked).runtimes] == ["live", "partly"]
+        assert stores.ask(q.MachinesQuery()).machines[0].services == ["live", "partly"]

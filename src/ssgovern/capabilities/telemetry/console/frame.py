@@ -33,11 +33,13 @@ from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.limits import NAME_CHARS_MAX
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.rendering import View, wrapped
 from ssgovern.server.api.http.console.site import Page, Site
 
 A = TypeVar("A", bound=TelemetryAnswer)
+T = TypeVar("T")
 
 TABS = (
     ("topology", ""),
@@ -55,6 +57,7 @@ A page whose `tab` is not among them has the menu entry `telemetry_TAB` instead.
 _INTERVAL_MS = 10_000
 _FRESH_S, _FRESH_S_OF_LONG_RANGES = 3.0, 30.0
 _SLICE = 25
+_TOGETHER_MAX = 3
 
 
 class PageVisit:
@@ -141,6 +144,22 @@ class PageVisit:
 
     def _render(self, macro: str, *values: object) -> Markup:
         return self.call.renderer.piece(f"telemetry_{macro}", self.address, *values)
+
+
+async def of_each(visits: Sequence[PageVisit], ask: Callable[[PageVisit], Awaitable[T]]) -> list[T]:
+    """Ask for a few namespaces at a time, so that their waits for a busy collector overlap."""
+    turns = asyncio.Semaphore(_TOGETHER_MAX)
+
+    async def in_turn(visit: PageVisit) -> T:
+        async with turns:
+            return await ask(visit)
+
+    try:
+        async with TaskGroup() as tasks:
+            asking = [tasks.create_task(in_turn(each)) for each in visits]
+    except BaseExceptionGroup as failures:
+        raise failures.exceptions[0] from None
+    return [each.result() for each in asking]
 
 
 class TelemetryPage(NamedTuple):

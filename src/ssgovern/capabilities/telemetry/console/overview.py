@@ -31,7 +31,7 @@ from ssgovern.capabilities.telemetry.console.addresses import (
 )
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.changes import changes_in
-from ssgovern.capabilities.telemetry.console.frame import PageVisit, reach_of
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, of_each, reach_of
 from ssgovern.capabilities.telemetry.console.lookups import collector_facts
 from ssgovern.capabilities.telemetry.console.topology_page import graph
 from ssgovern.capabilities.telemetry.console.topology_page.graph import JudgedService
@@ -137,33 +137,38 @@ async def _graph(visit: PageVisit, window: TimeWindow) -> CallGraph:
     return CallGraph(**dict(found), edges=edges)
 
 
+async def _troubles_in(visit: PageVisit) -> Troubles:
+    await visit.load_bounds()
+    at, window = visit.address, visit.window("1m", settled=True)._replace(until_ms=visit.now_ms + 1)
+    calls, missing = await _graph(visit, window), []
+    if calls.more:
+        missing.append("an older collector judges only the busiest services: upgrade it")
+    judged = graph.judged(calls, at.bounds).values()
+    try:
+        of_rules = RuleCountsQuery(**visit.scope(window)).focused(is_whole=True)
+        counts = (await visit.ask(of_rules)).counts
+    except UnsupportedTypeError as error:
+        # The collector is older than this node. Its calls are still worth showing.
+        counts = []
+        missing.append(error.message)
+    received = {each.service: each.calls for each in calls.services}
+    ratios = refused_ratios(received, {}, counts, _REFUSED_CALLS_MIN)
+    return Troubles(
+        [Trouble(at, each) for each in judged if each.condition in ("failing", "slow")],
+        missing + [f"{id_}: {reason}" for id_, reason in visit.missing.items()],
+        [(at.namespace, each) for each in received],
+        [(at.namespace, each) for each in ratios if ratios[each] > _REFUSED_SHARE],
+    )
+
+
 async def _troubles(visits: Sequence[PageVisit]) -> Troubles:
-    found, missing, called, refusing = [], [], [], []
-    for visit in visits:
-        await visit.load_bounds()
-        window = visit.window("1m", settled=True)._replace(until_ms=visit.now_ms + 1)
-        calls = await _graph(visit, window)
-        if calls.more:
-            missing.append("an older collector judges only the busiest services: upgrade it")
-        called += [(visit.address.namespace, each.service) for each in calls.services]
-        found += [
-            Trouble(visit.address, each)
-            for each in graph.judged(calls, visit.address.bounds).values()
-            if each.condition in ("failing", "slow")
-        ]
-        try:
-            of_rules = RuleCountsQuery(**visit.scope(window)).focused(is_whole=True)
-            counts = (await visit.ask(of_rules)).counts
-        except UnsupportedTypeError as error:
-            # The collector is older than this node. Its calls are still worth showing.
-            counts = []
-            missing.append(error.message)
-        received = {each.service: each.calls for each in calls.services}
-        ratios = refused_ratios(received, {}, counts, _REFUSED_CALLS_MIN)
-        refusing += [(visit.address.namespace, e) for e in ratios if ratios[e] > _REFUSED_SHARE]
-        missing += [f"{id_}: {reason}" for id_, reason in visit.missing.items()]
-    found.sort(key=_severity, reverse=True)
-    return Troubles(found, list(dict.fromkeys(missing)), called, refusing)
+    parts = await of_each(visits, _troubles_in)
+    return Troubles(
+        sorted((each for part in parts for each in part.found), key=_severity, reverse=True),
+        list(dict.fromkeys(each for part in parts for each in part.missing)),
+        [each for part in parts for each in part.called],
+        [each for part in parts for each in part.refusing],
+    )
 
 
 def _severity(trouble: Trouble) -> tuple[float, float]:

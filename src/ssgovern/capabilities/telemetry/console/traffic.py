@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.charts import LineChart, TimeAxis
-from ssgovern.capabilities.telemetry.console.frame import PageVisit
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, of_each
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
 
 _RANGE = "15m"
@@ -31,8 +31,9 @@ async def whole_traffic(visits: Sequence[PageVisit]) -> Traffic | None:
     window, step_ms = visits[0].window(_RANGE, settled=True), 0
     calls, errors = Counter[int](), Counter[int]()
     rates: dict[int, float] = {}
-    for visit in visits:
-        found = await visit.ask(CallSeriesQuery(**visit.scope(window)).focused(is_counting=True))
+    for found in await of_each(
+        visits, lambda e: e.ask(CallSeriesQuery(**e.scope(window)).focused(is_counting=True))
+    ):
         step_ms = max(step_ms, found.step_ms)
         for point in (point for each in found.series for point in each.points):
             calls[point.time_ms] += point.calls
