@@ -349,6 +349,10 @@ class FarCapability(CapabilityClient):
     def key(self, name: str, group: str = "default") -> ServiceKey:
         return valid_key(self._namespace, group, name)
 
+    @property
+    def runtime(self) -> RealRuntime:
+        return RealRuntime()
+
     def seconds(self, timeout: float | None) -> float:
         return 1.0
 
