@@ -185,6 +185,30 @@ def test_a_reader_of_one_service_sees_only_its_rules(changing: Changing) -> None
         assert hidden not in page
 
 
+def test_a_short_list_has_the_newest_changes_that_were_asked_for(changing: Changing) -> None:
+    """Newer changes that are filtered out must not use up the list's length."""
+
+    async def token() -> str:
+        async with ssgovern.connect(changing.node.address, token=changing.token) as registry:
+            access = AccessAdministration(registry)
+            await access.set_role("short", [("short", "pay", ["read"])])
+            return (await access.create_token(roles=["short"])).token
+
+    with changing.client("short") as registry:
+        registry.configuration.publish(switch := "@pay/ssg-rules.switch.yaml", SWITCH % "true")
+        reader = asyncio.run(token())
+        for name in "a.yaml", "b.yaml":
+            registry.configuration.publish(name, "a: 1\n")
+    newest = changing.get("/api/v1/system-changes", namespace="short", limit="2").json()
+    assert ({each["item"] for each in newest["changes"]}, newest["more"]) == (
+        {"a.yaml", "b.yaml"},
+        True,
+    )
+    for who, service in (reader, ""), ("", "pay"):
+        [found] = changing.changes(who, namespace="short", service=service, limit="1")
+        assert found["item"] == switch
+
+
 def test_a_dubbo_application_is_one_deployment(changing: Changing) -> None:
     """Regression: each interface was a change, and they hid the deployments before them."""
 

@@ -40,6 +40,7 @@ class ItemScan(ChangeScope):
     """A request to one node for the changes in some of its shards."""
 
     shards: list[Annotated[ShardId, Field(ge=0, lt=SHARDS)]]
+    limit: int = Field(default=limits.CHANGES_MAX, ge=1, le=limits.CHANGES_MAX)
 
 
 async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChanges:
@@ -65,12 +66,17 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
     for count, (item, version) in enumerate(islice(versions, limits.CHANGES_VERSIONS_MAX)):
         key = item.key._replace(group=split_group(item.key.group)[1])
         if version.published_at_ms < scan.until_ms and not any(e(key, version) for e in hiding):
-            found.append(change_of(key, version, _replaced(item, version), item.last))
+            found.append((key, item, version))
         if count % _SLICE == 0:
             await asyncio.sleep(0)
-    found.sort(key=lambda each: -each.time_ms)
-    more = len(found) > limits.CHANGES_MAX or next(versions, None) is not None
-    return SystemChanges(changes=found[: limits.CHANGES_MAX], more=more)
+    found.sort(key=lambda each: -each[2].published_at_ms)
+    changes = []
+    for count, (key, item, version) in enumerate(found[: scan.limit], 1):
+        changes.append(change_of(key, version, _replaced(item, version), item.last))
+        if count % _SLICE == 0:
+            await asyncio.sleep(0)
+    more = len(found) > scan.limit or next(versions, None) is not None
+    return SystemChanges(changes=changes, more=more)
 
 
 def _versions_since(
