@@ -25,7 +25,7 @@ HOST = "127.0.0.1"
 Address = tuple[str, int]
 START_S_MAX = 60.0
 STOP_S_MAX = 20.0
-_ports = itertools.cycle(random.sample(range(10_000, 16_000), 1_000))
+_ports = itertools.cycle(random.sample(range(10_000, 16_000, 3), 1_000))
 """Below the ports of the tests, and those that any outgoing connection can occupy."""
 
 
@@ -94,12 +94,13 @@ class Contender(Protocol):
     def start(self, place: Place) -> AbstractAsyncContextManager[Server]: ...
 
 
-def free_port() -> int:
-    """Return a loopback port nobody listens on; another process may still take it first."""
+def free_port(count: int = 1) -> int:
+    """Return the first of `count` free loopback ports; another process may still take it first."""
     while True:
         port = next(_ports)
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind((HOST, port))
+        with contextlib.ExitStack() as probes, contextlib.suppress(OSError):
+            for each in range(port, port + count):
+                probes.enter_context(socket.socket()).bind((HOST, each))
             return port
 
 

@@ -1,7 +1,7 @@
 """Measure how the reference company is monitored: the collector, alarms, pages and planted faults.
 
 The node and its collector share the first core, and the agents have the last. The exit code is 1
-if a planted fault was missed. For example:
+if a planted fault or a call was missed. For example:
 
     python -m benchmarks.company.monitoring --victorialogs PROGRAM
 """
@@ -21,6 +21,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -80,7 +81,7 @@ class MonitoredCompany:
         self.company, self.place = company, place
         self.started_s = time.time()
         self.agents = Agents(company, self.started_s - 1)
-        self.ports = {"http": free_port(), "grpc": free_port()}
+        self.ports = {"http": free_port(3), "grpc": free_port()}
         self.late_s: dict[tuple[str, str], float] = {}
         """For each service and alarm that fired, how long after it was due its message came."""
         self.results: list[Result] = []
@@ -119,13 +120,8 @@ class MonitoredCompany:
             await self.web.get("/overview")
 
         rows, _ = await asyncio.gather(asyncio.to_thread(write), prepare())
-        self.collector = await self.add_collector(
-            stack,
-            self.place,
-            self.ports,
-            f"--receivers-file={receivers}",
-            f"--disk-bytes={disk_bytes}",
-        )
+        self._flags = f"--receivers-file={receivers}", f"--disk-bytes={disk_bytes}"
+        await self._start_collector(stack, self.place, 1)
         took_s = time.time() - self.started_s
         print(f"{len(self.company.services)} services, {rows:,} rows of history ({took_s:.0f} s)")
 
@@ -155,20 +151,36 @@ class MonitoredCompany:
             for each in programs[first : first + 100]:
                 self.agents.deploy(each, version)
 
-    async def add_collector(
-        self, stack: AsyncExitStack, place: Place, ports: dict[str, int], *flags: str
-    ) -> psutil.Process:
-        """Start a collector, and wait until it answers."""
-        argv = ["env", f"SS_GOVERN_TOKEN={self.nodes.admin_token}", *COMMAND, "telemetry", *flags]
-        argv += ["--dir=telemetry", f"--server={self.nodes.addresses('listen')}"]
-        server = _started(stack, [*argv, *(f"--{k}-port={n}" for k, n in ports.items())], place)
-        path, admin = "/api/v1/telemetry/status", f"Bearer {self.nodes.admin_token}"
-        while server.processes():
-            status = await self.web.get(path, headers={"authorization": admin})
-            if f':{ports["grpc"]}"' in status.text:
-                return server.processes()[0]
+    async def _start_collector(self, stack: AsyncExitStack, place: Place, processes: int) -> None:
+        """Start the collector, and wait until all its processes answer."""
+        argv = ["env", f"SS_GOVERN_TOKEN={self.nodes.admin_token}", *COMMAND, "telemetry"]
+        argv += [*self._flags, "--dir=telemetry", f"--server={self.nodes.addresses('listen')}"]
+        argv += [f"--processes={processes}", *(f"--{k}-port={n}" for k, n in self.ports.items())]
+        self._server = _started(stack, argv, place)
+        while self._server.processes():
+            if len((await self._query("status")).get("collectors", ())) == processes:
+                self.collector = self._server.processes()[0]
+                return
             await asyncio.sleep(0.3)
-        raise StartError(f"a collector exited: see {server.log}")
+        raise StartError(f"a collector exited: see {self._server.log}")
+
+    async def restart_as_two(self, stack: AsyncExitStack, cores: Sequence[int]) -> None:
+        """Restart the collector as two processes on these cores."""
+        await self._server.end(signal.SIGTERM)
+        await self._start_collector(stack, replace(self.place, server_cores=cores), 2)
+        # The first process sends its senders away within a second of the other's start.
+        await asyncio.sleep(2)
+
+    async def _query(self, path: str) -> Any:
+        headers = {"authorization": f"Bearer {self.nodes.admin_token}"}
+        return (await self.web.get(f"/api/v1/telemetry/{path}", headers=headers)).json()
+
+    async def counted_calls(self) -> int:
+        """Return the served calls that the collector has committed since its start."""
+        answers = [await self._query(f"metrics?namespace={each}") for each in NAMESPACES]
+        return sum(
+            e["buckets"][-1] for each in answers for e in each["calls"] if e["side"] == "callee"
+        )
 
     async def _on_hook(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         head = (await reader.readuntil(b"\r\n\r\n")).lower()
@@ -196,7 +208,8 @@ class MonitoredCompany:
 
     def plant_faults(self, rng: random.Random) -> set[tuple[str, str]]:
         """Make ten services faulty, among them the two quietest and the two last by name."""
-        services = self.company.services
+        # The alarm of a service that was faulty before may still be firing.
+        services = [e for e in self.company.services if e.number not in self.agents.faults]
         callers = Counter(callee for each in self.agents.programs for callee in each.callees)
         largest = [each for each in services if each.namespace == NAMESPACES[0]]
         chosen = sorted(largest, key=lambda each: callers[each])[:2]
@@ -239,44 +252,87 @@ def _started(stack: AsyncExitStack, argv: Sequence[str], place: Place) -> Server
 async def _cost(
     what: str, load: AgentLoad, seconds: float, *servers: psutil.Process
 ) -> dict[str, Figure]:
-    """Print what the load costs each server; return the figures of the last one."""
-    before_s = [sum(each.cpu_times()[:2]) for each in servers]
-    accepted, began_s = load.counts["accepted"], time.monotonic()
+    """Print what the load costs some processes together, and the peak memory of each."""
+
+    def totals() -> tuple[float, float, float]:
+        cpu_s = sum(sum(each.cpu_times()[:2]) for each in servers)
+        return time.monotonic(), cpu_s, load.counts["accepted"] + load.counts["counted"]
+
+    before = totals()
     await asyncio.sleep(seconds)
-    seconds = time.monotonic() - began_s
-    rate = (load.counts["accepted"] - accepted) / seconds / len(servers)
-    for server, cpu_s in zip(servers, before_s, strict=True):
-        share = (sum(server.cpu_times()[:2]) - cpu_s) / seconds
-        status = await asyncio.to_thread(Path(f"/proc/{server.pid}/status").read_text)
-        peak_mb = int(status.partition("VmHWM:")[2].split()[0]) >> 10
-        print(
-            f"{what}: {rate:,.0f} requests a second, {share:.0%} of a core,"
-            f" {1e6 * share / max(rate, 1):.0f} µs a request, at most {peak_mb:,} MB so far"
-        )
+    seconds, cpu_s, requests = (new - old for new, old in zip(totals(), before, strict=True))
+    share, rate = cpu_s / seconds, requests / seconds
+    print(
+        f"{what}: {rate:,.0f} requests a second, {share:.0%} of a core,"
+        f" {1e6 * share / max(rate, 1):.0f} µs a request,"
+        f" at most {' and '.join(f'{_peak_mb(each):,}' for each in servers)} MB so far"
+    )
     return {
         "share of a core": Figure(share, "share"),
         "CPU time for a request": Figure(share / max(rate, 1), "s"),
     }
 
 
-async def _over_http(run: MonitoredCompany, asked: argparse.Namespace) -> int:
-    """Measure the collector and the pages while ten services are faulty; count the missed ones."""
+def _peak_mb(process: psutil.Process) -> int:
+    status = Path(f"/proc/{process.pid}/status").read_text("utf-8")
+    return int(status.partition("VmHWM:")[2].split()[0]) >> 10
+
+
+async def _with_faults(run: MonitoredCompany, asked: argparse.Namespace, *, is_grpc: bool) -> int:
+    """Measure the collector while ten services are faulty; count the missed faults and calls.
+
+    The pages are measured only over HTTP.
+    """
+    what, earlier = "gRPC" if is_grpc else "HTTP", set(run.late_s)
     planted, until_s = run.plant_faults(random.Random(asked.seed)), time.time() + _FAULTS_S_MAX
-    async with run.sending([run.ports["http"]]) as load:
+    calls_before, shown = await run.counted_calls(), planted
+    async with run.sending([run.ports[what.lower()]], is_grpc=is_grpc) as load:
         await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
-        costs = await _cost("HTTP", load, 2 * asked.seconds, run.collector)
-        run.results += [Result(f"HTTP: {what}", {OURS: each}) for what, each in costs.items()]
+        costs = await _cost(what, load, (1 if is_grpc else 2) * asked.seconds, run.collector)
+        if not is_grpc:
+            run.results += [Result(f"HTTP: {e}", {OURS: each}) for e, each in costs.items()]
         while not planted <= run.late_s.keys() and time.time() < until_s:
             await asyncio.sleep(1)
-        overview = (await run.time_pages())["Overview"]
-    shown = {each for each in planted if f"{each[1]} · {each[0]}" in overview}
-    sent = planted & run.late_s.keys()
+        if not is_grpc:
+            overview = (await run.time_pages())["Overview"]
+            shown = {each for each in planted if f"{each[1]} · {each[0]}" in overview}
+            print(f"  {len(shown)} of 10 faults are on the Overview")
+    late_s = {alarm: each for alarm, each in run.late_s.items() if alarm not in earlier}
+    sent = planted & late_s.keys()
     print(
-        f"  of 10 faults (seed {asked.seed}), {len(shown)} are on the Overview and {len(sent)}"
-        f" reached the webhook, at most {max(run.late_s.values(), default=0):.1f} s late;"
-        f" {len(run.late_s.keys() - planted)} other alarms fired"
+        f"  {len(sent)} of 10 faults (seed {asked.seed}) reached the webhook, at most"
+        f" {max(late_s.values(), default=0):.1f} s late;"
+        f" {len(late_s.keys() - planted)} other alarms fired"
     )
-    return len(planted - (shown & sent))
+    return len(planted - (shown & sent)) + await _miscounted(run, load, calls_before)
+
+
+async def _miscounted(run: MonitoredCompany, load: AgentLoad, calls_before: int) -> int:
+    """Print whether the collector has counted every call of a finished load; return the gap."""
+    sent, counted = load.counts["calls"], await run.counted_calls() - calls_before
+    verdict = "every call was counted" if counted == sent else "THE COUNTS ARE WRONG"
+    print(f"  {verdict}: {counted:,} of {sent:,}")
+    return abs(sent - counted)
+
+
+async def _on_two_processes(
+    run: MonitoredCompany, stack: AsyncExitStack, seconds: float, cores: Sequence[int]
+) -> int:
+    """Send the same load to one process, and then to two behind the same address."""
+    run.agents.faults, shares, miscounted = {}, [], 0
+    for what in ("One process", "Two processes"):
+        if shares:
+            await run.restart_as_two(stack, cores)
+        processes, calls_before = (
+            [run.collector, *run.collector.children()],
+            await run.counted_calls(),
+        )
+        async with run.sending([run.ports["http"]]) as load:
+            await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
+            shares.append((await _cost(what, load, seconds, *processes))["share of a core"].value)
+        miscounted += await _miscounted(run, load, calls_before)
+    print(f"Two processes take {shares[1] / shares[0]:.2f} times the CPU time of one")
+    return miscounted
 
 
 async def _wave(run: MonitoredCompany, asked: argparse.Namespace) -> int:
@@ -334,19 +390,13 @@ async def _measure(asked: argparse.Namespace, directory: Path, cores: list[int])
         if "peer" in asked.parts and asked.victorialogs:
             await _beside_peer(run, asked.victorialogs, asked.seconds / 2)
         if "http" in asked.parts:
-            missed = await _over_http(run, asked)
+            missed = await _with_faults(run, asked, is_grpc=False)
         elif "wave" in asked.parts:
             missed = await _wave(run, asked)
         if "grpc" in asked.parts:
-            async with run.sending([run.ports["grpc"]], is_grpc=True) as load:
-                await _cost("gRPC", load, asked.seconds, run.collector)
+            missed += await _with_faults(run, asked, is_grpc=True)
         if "two" in asked.parts:
-            ports = {"http": free_port(), "grpc": free_port()}
-            place = Place(directory / "second", cores[1:2] or cores, cores[-1:])
-            second = await run.add_collector(stack, place, ports)
-            run.agents = Agents(Company(2 * asked.size), run.started_s - 1)
-            async with run.sending([run.ports["http"], ports["http"]]) as load:
-                await _cost("Twice the load on two", load, asked.seconds, run.collector, second)
+            missed += await _on_two_processes(run, stack, 3 * asked.seconds, cores[:2])
     if asked.json is not None:
         write_json(run.results, [], asked.json)
     return missed

@@ -11,6 +11,7 @@ services:
     # The node takes up to 30 s to hand over and to close its log.
     stop_grace_period: 60s
     # If you map 4318 to another number, name that in SS_GOVERN_TELEMETRY_ADVERTISE_PORT.
+    # With SS_GOVERN_TELEMETRY_PROCESSES=2, also map 4319 and 4320.
     ports: ["127.0.0.1:7420:7420", "127.0.0.1:7421:7421", "127.0.0.1:4317:4317", "127.0.0.1:4318:4318"]
     environment:
       SS_GOVERN_BACKUP_DIR: /var/lib/ss-govern-backups

@@ -13,7 +13,7 @@ from pages import INSTALLED, ROOT
 SENDERS = Path(__file__).parent / "senders"
 TOOLS = INSTALLED / "telemetry"
 
-_VICTORIA = "github.com/VictoriaMetrics/VictoriaLogs/app/victoria-logs"
+_VICTORIA = "github.com/VictoriaMetrics/VictoriaLogs/app"
 _AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
 _NODE = " ".join(
     f"@opentelemetry/{name}@0.222.0" for name in ("sdk-node", "api-logs", "instrumentation-http")
@@ -64,7 +64,10 @@ def _copying(artifacts: tuple[str, ...]) -> tuple[str, str]:
 _COMMANDS = {
     "victorialogs": (
         "go",
-        f"go mod init build && go get {_VICTORIA}@v1.52.2 && CGO_ENABLED=0 go build {_VICTORIA}",
+        (
+            f"go mod init build && go get {_VICTORIA}/{{victoria-logs,vlagent}}@v1.52.2"
+            f" && CGO_ENABLED=0 go build -o . {_VICTORIA}/{{victoria-logs,vlagent}}"
+        ),
     ),
     "node": ("npm", f"npm install --prefix . --no-audit --no-fund --ignore-scripts {_NODE}"),
     "java": (

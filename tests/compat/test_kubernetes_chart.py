@@ -216,6 +216,14 @@ def test_everything_is_admitted(plane: ControlPlane) -> None:
     assert done.stdout.strip() == ZONES["host-3"], done.stderr
 
 
+def test_each_process_of_a_collector_has_its_port() -> None:
+    """The SDK reports to the port of one process, also from outside the cluster."""
+    rendered = render("external.domain=sg.example,collector.settings.processes=2").stdout
+    assert "{name: http-process-2, containerPort: 4320}" in rendered
+    assert "{name: http-process-2, port: 4320, targetPort: http-process-2}" in rendered
+    assert "http-process" not in render("external.domain=sg.example").stdout
+
+
 def test_seata_registers_no_external_name() -> None:
     """A pod's load balancer lacks Seata's port, so its name would cut off all Seata clients."""
     values = "external.domain=sg.example,protocols.seata=8091"

@@ -1,8 +1,11 @@
-"""Spans and logs in a real VictoriaLogs cluster: two storage nodes and a front."""
+"""Spans and logs in real VictoriaLogs: a cluster of two storage nodes, and two copies."""
 
 from __future__ import annotations
 
 import os
+import re
+import shutil
+import signal
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -12,6 +15,7 @@ from typing import Any
 import httpx
 import pytest
 from install_telemetry import TOOLS, is_installed
+from pages import ROOT
 from programs import Program, is_listening
 from support.ports import free_port
 from support.record_stores import RecordStoreContract
@@ -116,3 +120,76 @@ def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> N
         assert {(each["why"], each["count"]) for each in state["losses"]} == {("storage", 1)}
         cluster.start("front")
         wait_until(lambda: send(46) or not node.collectors(1)[0]["problem"])  # type: ignore[func-returns-value]
+
+
+def test_the_recipe_for_two_copies_survives_the_loss_of_one(tmp_path: Path) -> None:
+    """Each row of the manual's table says what a search finds."""
+    page = (ROOT / "docs/en/guides/monitoring/integrations.md").read_text("utf-8")
+    recipe = page.partition("### Keep two copies")[2]
+    ports = {name: free_port() for name in ("10.0.0.5:9428", "10.0.0.6:9428", "127.0.0.1:9429")}
+    first, second, agent = ports.values()
+    for address, port in ports.items():
+        recipe = recipe.replace(address, f"127.0.0.1:{port}")
+    storing, copying, settings = re.findall(r"(?s)```\w+\n(.*?)```", recipe)[:3]
+    env = {"PATH": f"{TOOLS}/victorialogs:{os.environ['PATH']}"}
+    with ExitStack() as stack:
+
+        def start(port: int) -> Program:
+            command = copying if port == agent else storing.replace(":9428", f"127.0.0.1:{port}")
+            (place := tmp_path / str(port)).mkdir(exist_ok=True)
+            stack.callback((program := Program(command, place, env, place / "log")).kill)
+            wait_until(partial(is_listening, port), program.log.read_text)
+            return program
+
+        programs = {port: start(port) for port in ports.values()}
+        node, file = Watched(stack, tmp_path), tmp_path / "collector.toml"
+        collector = CollectorProcess(
+            tmp_path / "c", node.node.address, "-c", str(file), log=tmp_path / "c.log"
+        )
+        stack.callback(collector.kill)
+
+        def search_in(port: int) -> None:
+            collector.kill(signal.SIGTERM)
+            file.write_text(settings.replace(f":{first}", f":{port}"))
+            collector.start()
+            node.collectors(1)
+
+        def send(number: int) -> None:
+            ids, at_us = {"trace_id": number.to_bytes(16), "span_id": b"s" * 8}, now_ms() * 1000
+            line = {**ids, "time_us": at_us, "body": f"order {number}"}
+            body = report("web", spans=[{**ids, "start_us": at_us}], logs=[line])
+            assert post_report(node.http, f"http://127.0.0.1:{collector.port}", body) == 200
+
+        def found() -> Any:
+            traces, logs = node.get("traces"), node.get("logs?text=order")
+            return (
+                sorted(int(each["trace_id"], 16) for each in traces["traces"]),
+                sorted(int(each["body"].split()[1]) for each in logs["logs"]),
+                traces["missing"] + logs["missing"],
+            )
+
+        def finds(*numbers: int) -> None:
+            wait_until(lambda: found() == ([*numbers], [*numbers], []), found, 120)
+
+        search_in(first)
+        send(1)
+        finds(1)
+
+        programs[second].send(signal.SIGTERM)
+        wait_until(lambda: not programs[second].is_running)
+        send(2)
+        finds(1, 2)
+        start(second)
+
+        programs[first].kill()
+        shutil.rmtree(tmp_path / str(first))
+        assert "does not answer" in node.get("logs")["detail"]
+        send(3)
+        search_in(second)
+        finds(1, 2, 3)
+        [state] = node.collectors(1)
+        assert (state["problem"], state["losses"]) == ("", [])
+
+        start(first)
+        search_in(first)
+        finds(3)

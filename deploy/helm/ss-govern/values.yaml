@@ -102,6 +102,7 @@ collector:
   tokenSecret: ""
   # Keys of [telemetry], such as {records_hours: 24}. Keep disk_bytes below the volume's size.
   # {skywalking_port: 11800} also opens that port for SkyWalking's agents.
+  # {processes: 2} uses two cores, and opens 4319 and 4320. Raise the requests below with it.
   settings: {}
   storage:
     size: 10Gi

@@ -21,6 +21,7 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.trace import SpanKind
+from support.alarm_receivers import receiving
 from support.certificates import Papers
 from support.forked import run_forked
 from support.otlp_metrics import DELTA, counter, export, point
@@ -150,6 +151,32 @@ def test_processes_share_an_address_and_keep_their_history(
     check_history()
     assert node.edges()["shop", "db"] == 2
     assert not (tmp_path / "own/process-2").exists()
+
+
+def test_an_alarm_sees_the_calls_of_all_processes_and_fires_once(
+    stack: ExitStack, tmp_path: Path
+) -> None:
+    """Neither process has enough calls alone."""
+    node, ops = Watched(stack, tmp_path), stack.enter_context(receiving())
+    (file := tmp_path / "receivers.toml").write_text(
+        f'[ops]\ntype = "webhook"\nurl = "http://{ops.address}/"\n'
+    )
+    started(stack, node, tmp_path / "own", "--processes", "2", "--receivers-file", str(file))
+    times_ms = range(now_ms() - 60_000, now_ms() + 280_000, 10_000)
+    for state in node.collectors(2):
+        body = report("web", calls=[calls("orders", [1.0] * 10, each) for each in times_ms])
+        assert post_report(node.http, f"http://{state['http_address']}", body) == 200
+    api = node.url.removesuffix("telemetry/")
+    rule = "{name: busy, when: {metric: rate, above: 1.5}, for: 0s, tell: [ops]}"
+    content = f"kind: alarm\nservice: orders\nrules: [{rule}]"
+    node.http.post(f"{api}namespaces/default/rules/default", json={"content": content})
+
+    def statuses() -> list[str]:
+        events = node.http.get(f"{api}alarms/history").json()["events"]
+        return [message["status"] for each in events for message in each["messages"]]
+
+    wait_until(lambda: statuses() == ["sent"], statuses, 120)
+    assert len(ops.posts) == 1
 
 
 def test_unusable_ports_are_refused(tmp_path: Path) -> None:

@@ -20,10 +20,13 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.history import history_ms, short_history
+from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.capabilities.telemetry.streaming import gaps_of
 from ssgovern.collector.notable import NotableQuery, NotableTraces
 from ssgovern.collector.store import thinning
+from ssgovern.collector.store.directory import CollectorDirectory
 from ssgovern.collector.store.segments import DuckRecords
+from ssgovern.collector.store.takeover import take_over
 from ssgovern.collector.store.thinning import RecordThinning, largest_owners
 from ssgovern.collector.thinning import Thinner
 from ssgovern.errors import NotFoundError
@@ -310,3 +313,24 @@ def test_a_file_that_cannot_be_thinned_is_deleted_in_the_end(
     assert one.file_bytes < 4 << 20
     assert "no space left" in caplog.text
     assert "is deleted whole" in caplog.text
+
+
+@pytest.mark.parametrize("moves", [1, 1_000])
+def test_thinned_files_survive_a_takeover(tmp_path: Path, moves: int) -> None:
+    """Both directories have files of the same names, and only one of them has been thinned."""
+    kept = []
+    for name in "ab":
+        with closing(Collector(tmp_path / name)) as one:
+            one.add_span(failed := one.new_trace(), **_FAILED)
+            one.add_lines(failed, _INFO, "handled")
+            ordinary = one.add_bulk()
+            one.next_file()
+            if name == "b":
+                assert one.thin_once(moves)
+            kept += [failed] if name == "b" else [failed, ordinary]
+    with closing(CollectorDirectory(tmp_path / "b", random.randbytes)) as old:
+        take_over(old, tmp_path / "a", TelemetrySettings(), one.stores.now_ms // 1000)
+    with closing(Collector(tmp_path / "a", one.stores.now_ms)) as both:
+        assert [both.kept(each) for each in kept] == [(1, 1), (1, 0), (1, 1)]
+        assert both.thin_once()
+        assert [both.kept(each) for each in kept] == [(1, 1), (0, 0), (1, 1)]

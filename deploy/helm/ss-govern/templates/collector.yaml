@@ -49,6 +49,11 @@ spec:
           ports:
             - {name: grpc-otlp, containerPort: 4317}
             - {name: http-otlp, containerPort: 4318}
+            {{- if gt (int $own.settings.processes) 1 }}
+            {{- range until (int $own.settings.processes) }}
+            - {name: http-process-{{ add1 . }}, containerPort: {{ add 4319 . }}}
+            {{- end }}
+            {{- end }}
             {{- with $own.settings.skywalking_port }}
             - {name: grpc-skywalking, containerPort: {{ int . }}}
             {{- end }}

@@ -6,6 +6,11 @@
 {{- end }}
 {{- range until (ternary .Values.collector.replicas 0 .Values.collector.enabled | int) }}
 {{- $ports := dict "grpc-otlp" 4317 "http-otlp" 4318 }}
+{{- if gt (int $.Values.collector.settings.processes) 1 }}
+{{- range until (int $.Values.collector.settings.processes) }}
+{{- $_ := set $ports (printf "http-process-%d" (add1 .)) (add 4319 .) }}
+{{- end }}
+{{- end }}
 {{- with $.Values.collector.settings.skywalking_port }}
 {{- $_ := set $ports "grpc-skywalking" (int .) }}
 {{- end }}
